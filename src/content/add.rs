@@ -248,8 +248,14 @@ impl Content {
 
     /// As [`Content::announce`], within seconds: for one of many copies of content that others provide already.
     pub(crate) async fn announce_later(&self, root: &Cid) {
-        if let Some(routing) = &self.routing {
-            routing.provide_later(root).await;
+        let Some(routing) = &self.routing else { return };
+        routing.provide_later(root).await;
+
+        // Outside peers know no manifest, and search for its links.
+        if crate::dag::parts::is_manifest(root) {
+            for link in self.repo.blocks().links(root).await.ok().flatten().unwrap_or_default() {
+                routing.provide_later(&link).await;
+            }
         }
     }
 

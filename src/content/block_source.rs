@@ -1,5 +1,7 @@
 //! [`BlockSource`]: reads blocks from the local store, then from the disk cache and the network if there is one.
 
+mod member;
+
 use std::{
     collections::HashMap,
     sync::{
@@ -14,6 +16,8 @@ use futures::{FutureExt, StreamExt, stream, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use self::member::Keeping;
+pub(super) use self::member::MemberState;
 use super::{
     ContentError, Throttle,
     prefetch::{BlockPrefetch, Follow},
@@ -56,6 +60,8 @@ pub(crate) struct BlockSource {
     /// Set if fetched blocks go to the disk cache in place of the store.
     reader: Option<ReaderId>,
     listing: Option<Arc<Listing>>,
+    member: Option<Arc<MemberState>>,
+    keeping: Keeping,
 }
 
 /// Where the root is listed once a block of it is fetched into the store.
@@ -86,6 +92,8 @@ impl BlockSource {
             fetched,
             reader: None,
             listing: None,
+            member: None,
+            keeping: Keeping::Needed,
         }
     }
 
@@ -120,7 +128,16 @@ impl BlockSource {
 
     /// The same source for a caller that only passes the bytes on, and relies on no block being stored.
     pub(super) fn caching(self) -> Self {
-        BlockSource { reader: self.blocks.disk_cache().map(|cache| cache.reader()), ..self }
+        BlockSource { reader: self.blocks.disk_cache().map(|cache| cache.reader()), keeping: Keeping::Optional, ..self }
+    }
+
+    /// The same source for a caller that relies on no block being stored. Only those of large cluster pins are not.
+    pub(super) fn reading(self) -> Self {
+        BlockSource { keeping: Keeping::Usual, ..self }
+    }
+
+    pub(super) fn on_member(self, member: Option<Arc<MemberState>>) -> Self {
+        BlockSource { member, ..self }
     }
 
     /// The same source, which fails once it has fetched more than `bytes`.
@@ -162,12 +179,17 @@ impl BlockSource {
     /// The same source without the network.
     pub(crate) fn offline(mut self) -> Self {
         self.exchange = None;
+        self.member = None;
         self
     }
 
     /// The block's bytes. The caller may decode them at once: that is announced to [`heavy`].
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
-        self.get_sized(cid, None).await
+        let bytes = self.get_sized(cid, None).await?;
+        if self.is_passing() {
+            self.blocks.transit().mark_read(cid);
+        }
+        Ok(bytes)
     }
 
     async fn get_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
@@ -177,13 +199,21 @@ impl BlockSource {
             Ok(None) if self.blocks.disk_cache().is_some() => Box::pin(self.get_by_cache(cid, declared)).await?,
             Ok(None) => self.fetch(cid, declared).await?,
             Err(damage @ StoreError::Tier { kind, .. }) if kind == Kind::Corrupt || self.blocks.is_broken(cid) => {
-                let hasty = BlockSource { timeout: self.timeout.min(REPAIR_TIMEOUT), listing: None, ..self.clone() };
+                let hasty = BlockSource {
+                    timeout: self.timeout.min(REPAIR_TIMEOUT),
+                    listing: None,
+                    member: None,
+                    ..self.clone()
+                };
                 Box::pin(hasty.fetch(cid, declared)).await.map_err(|_| damage)?
             }
             Err(error) => return Err(error.into()),
         };
         self.count(bytes.len() as u64);
         heavy::step(dag::decoding_cost(cid, &bytes)).await;
+        if let Some(member) = &self.member {
+            member.note(cid, &bytes, *cid == self.root);
+        }
         Ok(bytes)
     }
 
@@ -203,13 +233,14 @@ impl BlockSource {
     async fn get_by_cache(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         let Some(cache) = self.blocks.disk_cache() else { return self.fetch(cid, declared).await };
         let bytes = match cache.get(cid, self.reader).await {
+            Some(bytes) if self.may_pass() && Box::pin(self.passes_by_block(cid, &bytes)).await => bytes,
             Some(bytes) => bytes,
             None => {
                 let _expected = self.reader.map(|reader| cache.expect(cid, reader));
                 self.fetch(cid, declared).await?
             }
         };
-        if self.reader.is_none() {
+        if self.reader.is_none() && !self.is_passing() {
             self.store(cid, &bytes).await?;
         }
         Ok(bytes)
@@ -231,6 +262,12 @@ impl BlockSource {
 
     /// Fetches a block to where this source's reader will find it, and returns its size in bytes.
     pub(super) async fn fetch_ahead(&self, cid: &Cid) -> Result<u64, ContentError> {
+        if self.may_pass() && !self.blocks.has(cid).await? {
+            let bytes = self.get_sized(cid, None).await?;
+            if self.is_passing() {
+                return Ok(bytes.len() as u64);
+            }
+        }
         if self.reader.is_none() {
             return self.claim(cid).await;
         }
@@ -250,20 +287,18 @@ impl BlockSource {
             return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
         };
 
-        if let Some(listing) = self.listing.as_ref().filter(|listing| listing.list == RootList::Released)
-            && *cid == self.root
-            && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
-        {
-            tracing::warn!(%error, "the roots of fetched content cannot be listed");
-        }
-
-        let session = self.session.get_or_init(|| exchange.session_of(&self.root, self.request.clone()));
-        let fetch = async { session.get_within(cid, self.timeout).await };
-        let bytes = match self.throttle.as_ref().filter(|throttle| throttle.pace.is_limited()) {
-            Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
-            None => fetch.await?,
+        let bytes = match &self.member {
+            Some(member) => Box::pin(self.fetch_as_member(member, exchange, cid, declared)).await?,
+            None => {
+                self.release_ahead(cid).await;
+                // A repair has to store its block.
+                self.blocks.transit().remove(cid);
+                let bytes = self.receive(self.main_session(exchange), cid, declared).await?;
+                self.list_root().await;
+                bytes
+            }
         };
-        self.list_root().await;
+
         if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
             let count = fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
             if count > limit {
@@ -271,6 +306,28 @@ impl BlockSource {
             }
         }
         Ok(bytes)
+    }
+
+    /// Lists the root before its block is stored, if it is to be reclaimed.
+    async fn release_ahead(&self, cid: &Cid) {
+        if let Some(listing) = self.listing.as_ref().filter(|listing| listing.list == RootList::Released)
+            && *cid == self.root
+            && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
+        {
+            tracing::warn!(%error, "the roots of fetched content cannot be listed");
+        }
+    }
+
+    fn main_session(&self, exchange: &Exchange) -> &Session {
+        self.session.get_or_init(|| exchange.session_of(&self.root, self.request.clone()))
+    }
+
+    async fn receive(&self, session: &Session, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
+        let fetch = async { session.get_within(cid, self.timeout).await };
+        Ok(match self.throttle.as_ref().filter(|throttle| throttle.pace.is_limited()) {
+            Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
+            None => fetch.await?,
+        })
     }
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its size in bytes.
@@ -311,6 +368,15 @@ impl BlockSource {
         if let Some(links) = self.blocks.links(cid).await? {
             if self.prefetch.is_some() {
                 self.count(self.blocks.size(cid).await?.unwrap_or(0).into());
+            }
+            // A walk of a DAG that is stored whole should need the index only.
+            if let Some(member) = &self.member
+                && !links.is_empty()
+                && (*cid == self.root || self.session.get().is_some())
+                && let Some(bytes) = self.blocks.at_hand(cid)
+            {
+                heavy::step(dag::decoding_cost(cid, &bytes)).await;
+                member.note(cid, &bytes, *cid == self.root);
             }
             return Ok(links);
         }

@@ -37,7 +37,7 @@ impl Content {
     pub async fn block_stat(&self, cid: &Cid) -> Result<u64, ContentError> {
         match self.repo.blocks().size(cid).await? {
             Some(size) => Ok(u64::from(size)),
-            None => Ok(self.block_get(cid).await?.len() as u64),
+            None => Ok(self.source(*cid).reading().get(cid).await?.len() as u64),
         }
     }
 

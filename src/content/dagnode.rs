@@ -42,12 +42,12 @@ impl Content {
     /// Resolves a path through nodes of any codec: names of UnixFS entries and DAG-PB links, map keys and list indexes,
     /// across links. The last block is fetched only if the path continues inside it.
     pub async fn resolve_path(&self, path: &DagPath) -> Result<Resolved, ContentError> {
-        resolve_steps(&self.source(path.root), path).await
+        resolve_steps(&self.source(path.root).reading(), path).await
     }
 
     /// The value at a path, encoded as `output`.
     pub async fn dag_get(&self, path: &DagPath, output: Codec) -> Result<Vec<u8>, ContentError> {
-        let source = self.source(path.root);
+        let source = self.source(path.root).reading();
         let Resolved { cid, rest } = resolve_steps(&source, path).await?;
         let bytes = source.get(&cid).await?;
 
@@ -101,7 +101,7 @@ impl Content {
             let mut all = (roots.len() > 1).then(CidSet::default);
             let mut reported = time::now();
             for root in roots {
-                let source = content.source(root).with_prefetch(root, Follow::Links);
+                let source = content.source(root).reading().with_prefetch(root, Follow::Links);
                 stats.roots.push(DagStat { cid: root, bytes: 0, blocks: 0 });
 
                 let mut walk = LinkWalk::new(Repeats::SkipQueued);

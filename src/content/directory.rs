@@ -14,7 +14,7 @@ use crate::{
 impl Content {
     /// The entries of a directory, sorted by name; at most a million.
     pub(crate) async fn directory_links(&self, directory: Cid) -> Result<Vec<DirEntry>, ContentError> {
-        let source = self.source(directory);
+        let source = self.source(directory).reading();
         let mut entries: Vec<DirEntry> = list(&source, directory).take(MAX_ENTRIES + 1).try_collect().await?;
         if entries.len() > MAX_ENTRIES {
             let (count, limit) = (entries.len() as u64, MAX_ENTRIES as u64);

@@ -56,7 +56,7 @@ impl Content {
 
     /// The bytes of `files`, one after another. Missing blocks are searched at the providers of `root`.
     pub(crate) fn cat_many(&self, root: Cid, files: Vec<Cid>) -> BoxStream<'static, Result<Bytes, ContentError>> {
-        let source = self.source(root);
+        let source = self.source(root).reading();
         channel_stream(2, move |sender| async move {
             let source = &source;
             let first_block = move |cid: Cid| match source.blocks.at_hand(&cid) {

@@ -34,6 +34,7 @@ mod holds;
 #[cfg(test)]
 mod hostile_tests;
 mod ignore_rules;
+mod lineage;
 mod links;
 mod ls;
 mod many_files;
@@ -122,6 +123,7 @@ pub struct Content {
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
     purpose: Purpose,
+    lineage: Arc<lineage::Lineage>,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
@@ -143,6 +145,7 @@ impl Content {
             throttle: None,
             syncs: true,
             purpose: Purpose::User,
+            lineage: Arc::default(),
             files,
             collection_lock,
             sweep_lock,
@@ -199,6 +202,7 @@ impl Content {
     }
 
     fn source(&self, root: Cid) -> block_source::BlockSource {
+        let member = |routing| block_source::MemberState::new(routing, &self.lineage, self.purpose);
         block_source::BlockSource::new(
             self.repo.blocks().clone(),
             self.exchange.clone(),
@@ -207,6 +211,7 @@ impl Content {
             self.request.clone(),
         )
         .with_throttle(self.throttle.clone())
+        .on_member(self.routing.as_ref().and_then(member))
         .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
     }
 

@@ -55,7 +55,7 @@ impl PinProgress {
         self.counts.1.load(Ordering::Relaxed)
     }
 
-    fn count(&self, bytes: u64) {
+    pub(super) fn count(&self, bytes: u64) {
         self.counts.0.fetch_add(1, Ordering::Relaxed);
         self.counts.1.fetch_add(bytes, Ordering::Relaxed);
     }

@@ -70,8 +70,10 @@ impl Content {
         let read = move |sender: Sender<Reference>| async move {
             let mut seen = VisitedCids::default();
             for root in roots {
-                let source =
-                    content.source(root).with_prefetch(root, options.max_depth.map_or(Follow::Links, Follow::Levels));
+                let source = content
+                    .source(root)
+                    .reading()
+                    .with_prefetch(root, options.max_depth.map_or(Follow::Links, Follow::Levels));
                 let mut walk = RefsWalk { source, sender: &sender, options, seen: &mut seen };
                 match walk.run(root).await {
                     Err(error) if !sender.is_closed() => sender.send(Err(error)).await.map_err(stream_closed)?,

@@ -1,7 +1,13 @@
 //! The size of a DAG that may still be arriving: its distinct blocks, whatever sizes their parents declare.
 
-use super::{Content, ContentError, PinProgress, pins::fetch_all};
-use crate::base::Cid;
+use futures::stream::FuturesUnordered;
+
+use super::{
+    Content, ContentError, PinProgress, Purpose,
+    links::{LinkWalk, Repeats},
+    pins::{fetch_all, fetch_window},
+};
+use crate::{base::Cid, dag};
 
 impl Content {
     /// The bytes of those blocks of a DAG that are stored.
@@ -12,6 +18,30 @@ impl Content {
             bytes += block.size.map_or(0, u64::from);
         }
         Ok(bytes)
+    }
+
+    /// As [`Content::fetch_counted`], but a member of a cluster stores nothing.
+    pub(crate) async fn read_counted(&self, root: Cid, progress: &PinProgress) -> Result<(), ContentError> {
+        let source = &self.for_purpose(Purpose::Job).source(root).reading();
+        let visit = |cid: Cid, ()| async move {
+            if let Some(size) = source.blocks.size(&cid).await? {
+                progress.count(size.into());
+                return source.links(&cid).await;
+            }
+            let bytes = source.get(&cid).await?;
+            progress.count(bytes.len() as u64);
+            Ok(dag::links(&cid, &bytes)?)
+        };
+
+        let mut walk = LinkWalk::new(Repeats::SkipQueued);
+        walk.add_root(root, ());
+        let mut running = FuturesUnordered::new();
+        loop {
+            let window = fetch_window(progress.blocks(), progress.bytes(), None);
+            let Some(links) = walk.next_finished(&mut running, window, visit).await else { return Ok(()) };
+            walk.follow(&links?)?;
+            tokio::task::consume_budget().await;
+        }
     }
 
     /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage collection.

@@ -33,7 +33,7 @@ pub struct NodeStat {
 impl Content {
     /// Describes the node at a path. Reads only its block, not the DAG below.
     pub async fn node_stat(&self, path: &DagPath) -> Result<NodeStat, ContentError> {
-        let source = self.source(path.root);
+        let source = self.source(path.root).reading();
         let cid = resolve(&source, path).await?;
         let bytes = source.get(&cid).await?;
         let codec = Codec::from(cid.codec());

@@ -115,14 +115,14 @@ pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
 }
 
 /// An encoded link, in which absent fields differ from empty ones.
-pub(super) struct RawLink<'a> {
+pub(crate) struct RawLink<'a> {
     pub cid: Cid,
     pub name: Option<&'a [u8]>,
     pub tsize: Option<u64>,
 }
 
 /// Calls `each` for the links of a node; returns its data.
-pub(super) fn walk<'a>(bytes: &'a [u8], mut each: impl FnMut(RawLink<'a>)) -> Result<Option<&'a [u8]>, DagError> {
+pub(crate) fn walk<'a>(bytes: &'a [u8], mut each: impl FnMut(RawLink<'a>)) -> Result<Option<&'a [u8]>, DagError> {
     if bytes.len() > MAX_BLOCK_BYTES {
         let (count, limit) = (bytes.len() as u64, MAX_BLOCK_BYTES as u64);
         return Err(DagError::TooLarge { what: "bytes in a dag-pb node", count, limit });

@@ -5,8 +5,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures::{
+    FutureExt, StreamExt,
+    stream::{self, BoxStream, FuturesUnordered},
+};
 use tokio::sync::Semaphore;
+use tokio_stream::wrappers::ReceiverStream;
 
 use super::{client::SessionId, service::Inner};
 use crate::{
@@ -36,7 +40,7 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let _disclosed = inner.disclose(session, &cid);
     let repeated = inner.fetching().client.report(session).searches > 1;
     let many = inner.fetching().client.open_sessions() > MANY_SESSIONS;
-    let mut candidates = if repeated {
+    let candidates = if repeated {
         inner.net.peers().want_more();
         inner.routing.find(&cid)
     } else if !inner.routing.hints(&cid).is_empty() {
@@ -46,6 +50,8 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     } else {
         return inner.with_client(|client, now| client.search_done(session, now));
     };
+    let members = members(inner.clone(), session, cid, repeated).boxed().flatten_stream();
+    let mut candidates = stream::select(ReceiverStream::new(candidates), members);
     let (slots, mut reached) = ((Semaphore::new(DIALS.0), Semaphore::new(DIALS.1)), 0);
     // Routing bounds the candidates of a search.
     let mut dials = FuturesUnordered::new();
@@ -56,7 +62,7 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
             _ = look.tick() => if !inner.is_waiting(session) {
                 return;
             },
-            candidate = candidates.recv(), if open => match candidate {
+            candidate = candidates.next(), if open => match candidate {
                 Some(candidate) => {
                     if !inner.take_candidate(session, &candidate) {
                         return;
@@ -90,6 +96,13 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         }
     }
     inner.with_client(|client, now| client.search_done(session, now));
+}
+
+/// The candidates that this node's cluster names. A read that connected peers answer at once costs the leader nothing.
+async fn members(inner: Arc<Inner>, session: SessionId, cid: Cid, repeated: bool) -> BoxStream<'static, Candidate> {
+    let is_needed = inner.routing.placements().is_some() && (repeated || head_start(inner.clone(), session).await);
+    let found = if is_needed { inner.routing.find_in_cluster(cid).await } else { None };
+    found.unwrap_or_else(|| stream::empty().boxed())
 }
 
 /// Connects to a provider, also when it has left the addresses of its record. The semaphores are those of [`DIALS`].

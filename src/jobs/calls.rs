@@ -7,7 +7,6 @@ use super::{Error, Job, JobState, JobStatus, Jobs, from_json, reuse::Key, run::i
 use crate::{
     base::{HasKind, Kind, random},
     cluster::TaskId,
-    content::Purpose,
 };
 
 /// The longest wait of one call, in milliseconds.
@@ -130,7 +129,7 @@ impl Jobs {
         self.cluster()?.check_member()?;
 
         // What this node fetches for the job is the cluster's, and must not keep its copies after the job's removal.
-        let jobs = Jobs { content: self.content.for_purpose(Purpose::Job), ..self.clone() };
+        let jobs = self.for_cluster();
         let inputs = jobs.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
         jobs.check_push(&job).await?;

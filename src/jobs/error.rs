@@ -15,6 +15,8 @@ pub(crate) enum Error {
     /// It would keep more than its submitter may.
     #[error("{0}")]
     OverQuota(String),
+    #[error("results of its tasks were lost several times before the cluster had copied them; run the job again")]
+    ResultsLost,
     #[error(transparent)]
     Content(#[from] ContentError),
     #[error(transparent)]
@@ -47,6 +49,7 @@ impl HasKind for Error {
         match self {
             Error::Invalid(_) => Kind::Invalid,
             Error::OverQuota(_) => Kind::Denied,
+            Error::ResultsLost => Kind::NotFound,
             Error::Content(error) => error.kind(),
             Error::Cluster(error) => error.kind(),
             Error::Stage { error, .. } => error.kind(),

@@ -60,7 +60,7 @@ pub struct Task {
     pub input: Cid,
     /// Workers fetch the input from this node.
     pub _hold: HoldGuard,
-    /// The largest entry, and the size of all.
+    /// The part with most of its bytes, or else the largest entry; and the size of all.
     pub near: Option<Cid>,
     pub bytes: u64,
     /// Their positions in the stage's input, and the name of the first.
@@ -356,7 +356,7 @@ impl<'a> Executor<'a> {
         let cluster = self.run.jobs.cluster()?;
         content.hint(&result, worker);
         tokio::select! {
-            fetched = self.run.holds.fetch(&content, result) => fetched,
+            fetched = self.run.holds.fetch_from(&content, result, Some(worker)) => fetched,
             () = until_lost(cluster, worker) => {
                 let message = format!("the worker {worker} is lost, and with it the result {result}; run the job again");
                 Err(Error::refused(Kind::NotFound, message))

@@ -5,14 +5,15 @@
 
 use std::{collections::HashMap, future::poll_fn, sync::Mutex, task::Poll};
 
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 
 use super::{
     Error, Jobs, lock,
     quota::{Charge, Quota},
+    remote::Remote,
 };
 use crate::{
-    base::Cid,
+    base::{Cid, PeerId},
     content::{Content, ContentError, PinProgress},
     store::pins::HoldGuard,
 };
@@ -23,11 +24,15 @@ pub struct Holds<'a> {
     roots: Mutex<HashMap<Cid, HoldGuard>>,
     /// The quota of the job's submitter, and the charge for the job's results.
     quota: Option<(&'a Quota, &'a Charge)>,
+    /// `None` if this node has to store all results.
+    pub remote: Option<Remote>,
+    /// The results of chunks by their keys in a journal, for a stage that runs again.
+    chunks: Mutex<HashMap<String, Option<Cid>>>,
 }
 
 impl<'a> Holds<'a> {
-    pub fn new(quota: Option<&'a Quota>, results: &'a Charge) -> Self {
-        Holds { roots: Mutex::default(), quota: quota.map(|quota| (quota, results)) }
+    pub fn new(quota: Option<(&'a Quota, &'a Charge)>, remote: Option<Remote>) -> Self {
+        Holds { quota, remote, ..Holds::default() }
     }
 
     /// Returns whether the root is new.
@@ -35,21 +40,66 @@ impl<'a> Holds<'a> {
         lock(&self.roots).insert(root, hold).is_none()
     }
 
-    /// Fetches a task's result, and holds it if it is complete and within the quota.
+    /// `Some` once results have stayed on other members.
+    pub fn active_remote(&self) -> Option<&Remote> {
+        self.remote.as_ref().filter(|remote| remote.is_active())
+    }
+
+    pub fn losses(&self) -> usize {
+        self.remote.as_ref().map_or(0, Remote::losses)
+    }
+
+    pub fn is_lost(&self, result: &Cid) -> bool {
+        self.remote.as_ref().is_some_and(|remote| remote.is_lost(result))
+    }
+
+    pub fn note_chunk(&self, key: &str, result: Option<Cid>) {
+        if self.remote.is_some() {
+            lock(&self.chunks).insert(key.to_owned(), result);
+        }
+    }
+
+    /// After a loss: the result that a chunk has had, unless that is lost.
+    pub fn surviving_result(&self, key: &str) -> Option<Option<Cid>> {
+        let result = *lock(&self.chunks).get(key)?;
+        (self.losses() > 0 && result.is_none_or(|result| !self.is_lost(&result))).then_some(result)
+    }
+
+    /// Takes an earlier result, if it is complete and within the quota.
     pub async fn fetch(&self, content: &Content, result: Cid) -> Result<(), Error> {
-        if lock(&self.roots).contains_key(&result) {
+        self.fetch_from(content, result, None).await
+    }
+
+    /// Fetches a result and holds it, or leaves it on the `worker` that has just made it.
+    pub async fn fetch_from(&self, content: &Content, result: Cid, worker: Option<PeerId>) -> Result<(), Error> {
+        if self.losses() == 0 && lock(&self.roots).contains_key(&result) {
             return Ok(());
         }
 
         let hold = content.hold(result).await?;
-        let Some((quota, results)) = self.quota else {
-            fetch_held(content, result).await?;
-            self.insert(result, hold);
-            return Ok(());
+        let remote = match &self.remote {
+            Some(remote) => remote.takes(content, result).boxed().await?.map(|bytes| (remote, bytes)),
+            None => None,
         };
 
-        let charge = fetch_within(quota, content, result).await?;
-        if self.insert(result, hold) {
+        let progress = PinProgress::default();
+        let is_trusted = worker.is_some() && self.quota.is_none() && !self.is_lost(&result);
+        let reading = match remote {
+            Some(_) if is_trusted => std::future::ready(Ok(())).boxed(),
+            Some(_) => content.read_counted(result, &progress).boxed(),
+            None => content.fetch_counted(&result, &progress).boxed(),
+        };
+        let charge = match self.quota {
+            Some((quota, _)) => Some(within(quota, &progress, reading).await?),
+            None => reading.await.map(|()| None)?,
+        };
+
+        if let Some((remote, bytes)) = remote {
+            remote.insert(result, worker, bytes);
+        }
+        if self.insert(result, hold)
+            && let (Some((_, results)), Some(charge)) = (self.quota, charge)
+        {
             results.absorb(charge);
         }
         Ok(())
@@ -75,11 +125,20 @@ pub async fn fetch_held(content: &Content, root: Cid) -> Result<u64, ContentErro
     Ok(progress.bytes())
 }
 
-/// As [`fetch_held`], but stops as soon as the blocks exceed the quota.
-pub async fn fetch_within(quota: &Quota, content: &Content, root: Cid) -> Result<Charge, Error> {
+/// As [`fetch_held`], but stores nothing.
+pub async fn measure(content: &Content, root: Cid) -> Result<u64, ContentError> {
     let progress = PinProgress::default();
+    content.read_counted(root, &progress).boxed().await?;
+    Ok(progress.bytes())
+}
+
+/// Awaits a walk that counts in `progress`, but stops it as soon as its blocks exceed the quota.
+pub async fn within(
+    quota: &Quota,
+    progress: &PinProgress,
+    mut fetching: BoxFuture<'_, Result<(), ContentError>>,
+) -> Result<Charge, Error> {
     let charge = quota.total.charge(0);
-    let mut fetching = content.fetch_counted(&root, &progress).boxed();
 
     let counting = poll_fn(|context| -> Poll<Result<(), Error>> {
         let fetched = fetching.poll_unpin(context);

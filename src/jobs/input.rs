@@ -35,7 +35,7 @@ pub enum Input {
 impl Input {
     /// Reads the folder or list `over`, and notes what it leaves out.
     pub async fn read(run: &Run<'_>, over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Input, Error> {
-        let jobs = run.jobs;
+        let jobs = run.data();
         let invalid = |problem: &str| Error::Invalid(format!("{over} {problem}"));
         let needs_files = plan.each || plan.glob.is_some();
         let is_folder = jobs.link("", over).await?.1;
@@ -138,7 +138,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
 
 /// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their files together.
 async fn entries(run: &Run<'_>, mut over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Vec<DirEntry>, Error> {
-    let jobs = run.jobs;
+    let jobs = run.data();
     let is_built_in = Registry::builtin().get(&plan.kind).is_ok();
     if !is_built_in || FILE_KINDS.contains(&plan.kind.as_str()) {
         over = links::follow(jobs, over, run.holds, notes).boxed().await?;

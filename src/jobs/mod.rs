@@ -14,9 +14,12 @@ mod holds;
 mod input;
 mod journal;
 mod leader;
+mod lease;
 mod links;
+mod locality;
 mod logs;
 mod quota;
+mod remote;
 mod results;
 mod reuse;
 mod run;
@@ -52,7 +55,7 @@ pub use self::{
 use crate::{
     base::{Cid, Tasks, random},
     cluster::{Cluster, ClusterError, TaskId},
-    content::{AddOptions, Content, ContentError, EntryKind, Purpose},
+    content::{AddOptions, Content, ContentError, EntryKind},
     dag::{DagPath, ImportParams, read::DirEntry},
     names::{ContentPath, Names},
     net::Net,
@@ -97,7 +100,7 @@ impl Jobs {
         let jobs = Jobs { content, names, cluster, registry, runner, import, tasks: tasks.clone(), stopping, stages };
 
         if let Some((net, cluster)) = online {
-            let detached = Jobs { content: jobs.content.for_purpose(Purpose::Job), ..jobs.clone() };
+            let detached = jobs.for_cluster();
             tasks.spawn("detached jobs", Box::pin(leader::serve(detached, cluster.clone())));
             tasks.spawn("jobs over pubsub", Box::pin(topics::serve(cluster, net)));
         }

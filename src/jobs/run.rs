@@ -10,12 +10,19 @@ use super::{
     holds::Holds,
     journal::{Journal, stage_key},
     lock,
+    remote::Remote,
+    results::Results,
     spec::{Plan, Source},
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, PeerId, heavy},
-    cluster::{Cluster, ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
+    base::{Cid, HasKind, Kind, PeerId, Role, alongside, heavy},
+    cluster::{
+        Cluster, ClusterError,
+        catalog::{Entry, USER},
+        job_leader::JobLeader,
+        model::handlers::HandlerInfo,
+    },
     content::ContentError,
     store::PinKind,
 };
@@ -23,10 +30,14 @@ use crate::{
 /// How long the results of a caller that may not pin are kept from garbage collection.
 const UNPINNED_LIFETIME: Duration = Duration::from_secs(3600);
 const UNPINNED_NOTE: &str = "the results are kept for an hour and not pinned, because the token lacks the scope write";
+/// How often a stage runs while results of its tasks are lost before they are copied.
+const MAX_STAGE_RUNS: usize = 3;
 
 /// A job that runs.
 pub struct Run<'a> {
     pub jobs: &'a Jobs,
+    /// [`Jobs::for_cluster`], if an input is spread.
+    pub spread: Option<Jobs>,
     pub job: &'a Job,
     pub plans: &'a [Plan],
     pub author: PeerId,
@@ -64,20 +75,25 @@ impl Jobs {
 
     async fn run_checked(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
         let inputs = self.resolve_inputs(&mut job).await?;
+        let spread = self.prepare_for_spread(&inputs).await.then(|| self.for_cluster());
         let _inputs = self.content.hold_all(&inputs).await?;
         self.check_push(&job).await?;
 
-        let holds = Holds::default();
+        let is_leecher =
+            self.cluster.as_ref().is_some_and(|cluster| *cluster.watch_role().borrow() == Some(Role::Leecher));
+        let may_pin = !job.is_unpinned && !is_leecher;
+        let holds = Holds::new(None, Remote::new(self, false).filter(|_| may_pin));
         let author = self.content.repo().keypair().public().to_peer_id();
         let plans = self.plan(&job, author).await?;
-        let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
-        let ended = run.stages().boxed().await;
+        let run = Run { jobs: self, spread, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
+        let leasing = holds.remote.as_ref().map(|remote| remote.lease_regularly().boxed());
+        let ended = alongside(run.stages().boxed(), leasing).await;
         let Some(last) = run.last_result() else { return ended };
         if job.is_unpinned {
             return self.keep_unpinned(last, ended?).await;
         }
 
-        let ended = match ended {
+        let mut ended = match ended {
             Ok(mut output) if output.failed.is_empty() => self.push(&job, last).await.map(|version| {
                 output.set_pushed(version);
                 output
@@ -86,10 +102,32 @@ impl Jobs {
         };
 
         // Also after an error: the stages before may have taken hours. A version holds its files itself.
-        if !ended.as_ref().is_ok_and(|output| output.pushed.is_some()) {
-            self.pin_result(last, job.name.as_ref().unwrap_or(&plans[0].name)).await?;
+        if ended.as_ref().is_ok_and(|output| output.pushed.is_some()) {
+            return ended;
+        }
+        let name = job.name.as_ref().unwrap_or(&plans[0].name);
+        if holds.active_remote().is_none() || self.content.has_all_blocks(&last).boxed().await? {
+            self.pin_result(last, name).await?;
+            return ended;
+        }
+
+        self.pin_in_cluster(last, name).boxed().await?;
+        if let Ok(output) = &mut ended {
+            output.notes.push(format!(
+                "the result is too large for this node, so the cluster pins it; 'ipfs-kit cluster pin rm {last}' frees it"
+            ));
         }
         ended
+    }
+
+    /// Pins a result that has its copies under a lease.
+    async fn pin_in_cluster(&self, result: Cid, job: &str) -> Result<(), ClusterError> {
+        let cluster = self.cluster()?;
+        let entry = Entry::new(USER, result);
+        if cluster.entry(entry.id.clone()).await?.is_some_and(|pin| pin.expires_ms.is_none()) {
+            return Ok(());
+        }
+        cluster.put_entries(vec![Entry { name: Some(format!("job result: {job}")), ..entry }], None).await
     }
 
     /// A pin that exists keeps its name.
@@ -190,7 +228,22 @@ impl Run<'_> {
             self.update(number, |stage| *stage = before);
             return Ok(Outcome { cid, failed: Vec::new(), notes });
         }
-        let outcome = stage::run(self, number).await?;
+
+        let mut runs = 1;
+        let mut outcome = loop {
+            match stage::run(self, number).await {
+                Err(Error::ResultsLost) if runs < MAX_STAGE_RUNS => runs += 1,
+                outcome => break outcome?,
+            }
+            self.update(number, |stage| (stage.reused, stage.empty) = (0, 0));
+        };
+        if runs > 1 {
+            let name = &self.plans[number].name;
+            outcome.notes.push(format!(
+                "{name}: some tasks ran again, because their results were lost; the others count as reused"
+            ));
+        }
+
         let size = self.jobs.link("", outcome.cid).await?.0.tsize;
         self.update(number, |stage| {
             stage.state = if outcome.failed.is_empty() { JobState::Completed } else { JobState::Failed };
@@ -204,6 +257,30 @@ impl Run<'_> {
             }
         });
         Ok(outcome)
+    }
+
+    /// Stores the merged results of a stage, and has the cluster copy them unless this node has them all.
+    pub async fn keep_stage(&self, number: usize, results: Results, notes: &mut Vec<String>) -> Result<Cid, Error> {
+        let jobs = self.data();
+        let (cid, hold) = jobs.write_held(results.store(jobs).boxed()).await?;
+        self.holds.insert(cid, hold);
+        let Some(remote) = self.holds.active_remote() else { return Ok(cid) };
+
+        let waiting = format!("members copy its result; 'ipfs-kit cluster pin status {cid}' says how far");
+        self.update(number, |stage| stage.waiting = Some(waiting));
+        notes.extend(remote.copy(cid).boxed().await?);
+
+        let running = self.progress.borrow().iter().filter(|stage| stage.state == JobState::Running).count();
+        if running == 1 {
+            remote.forget_tasks().await?;
+        }
+        Ok(cid)
+    }
+
+    /// What reads and writes the folders of inputs and results.
+    pub fn data(&self) -> &Jobs {
+        let remote = self.holds.active_remote().map(|remote| &remote.jobs);
+        remote.or(self.spread.as_ref()).unwrap_or(self.jobs)
     }
 
     pub async fn resolve(&self, source: &Source) -> Result<Cid, Error> {

@@ -18,6 +18,7 @@ use super::{
     input::{Input, top_name},
     journal::chunk_key,
     links,
+    locality::Locality,
     results::{Results, store_paths},
     reuse::Reuse,
     run::Run,
@@ -79,6 +80,7 @@ struct Stage<'a> {
     number: usize,
     plan: &'a Plan,
     input: &'a Input,
+    locality: Locality,
     chunks: Vec<Range<usize>>,
     /// Entries of every task's input.
     shared: Vec<DirEntry>,
@@ -97,8 +99,10 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         shared.push(jobs.link(name, root).await?.0);
         notes.extend(links::check_shared(jobs, name, root).boxed().await?);
     }
-    let input = Input::read(run, over, plan, &mut notes).boxed().await?;
-    let chunks = input.chunks(plan, is_reused);
+    let losses = run.holds.losses();
+    let mut input = Input::read(run, over, plan, &mut notes).boxed().await?;
+    let locality = Locality::arrange(jobs, &mut input, plan, is_reused).boxed().await;
+    let chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
     run.update(number, |now| (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len()));
 
     let mut params = plan.params.clone();
@@ -116,18 +120,25 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     });
     let taken = input.entries().iter().map(top_name).filter(|name| name.starts_with(b"result-")).collect();
     let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
-    let stage = Stage { run, number, plan, input: &input, chunks, shared, taken, executor, reuse, is_hopeless };
+    let stage =
+        Stage { run, number, plan, input: &input, locality, chunks, shared, taken, executor, reuse, is_hopeless };
     let mut results = Results::default();
     let ends = stage.run_parts(&mut results).boxed().await?;
-    let failed = stage.merge(ends, &mut results).boxed().await;
+
+    let ending = async {
+        let failed = stage.merge(ends, &mut results).boxed().await;
+        Ok::<_, Error>((run.keep_stage(number, results, &mut notes).boxed().await?, failed))
+    };
+    let (cid, failed) = match run.holds.active_remote() {
+        Some(remote) => remote.unless_lost(losses, ending.boxed()).await?,
+        None => ending.await?,
+    };
+
     notes.extend(stage.notes());
     if let Some(reuse) = stage.reuse {
         reuse.finish().await;
     }
     let notes = notes.iter().map(|note| format!("{}: {note}", plan.name)).collect();
-
-    let (cid, hold) = jobs.write_held(results.store(jobs).boxed()).await?;
-    run.holds.insert(cid, hold);
     Ok(Outcome { cid, failed, notes })
 }
 
@@ -223,10 +234,11 @@ impl Stage<'_> {
         let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
-        let near = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let near = self.locality.near(self.input, range.clone()).or(largest);
         let bytes = entries.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
         entries.extend_from_slice(&self.shared);
-        let (input, first) = (store_paths(self.run.jobs, entries).await?, self.name(range.start));
+        let (input, first) = (store_paths(self.run.data(), entries).await?, self.name(range.start));
         let hold = self.run.jobs.content.hold(input).await?;
         Ok(Task { input, _hold: hold, near, bytes, range, first, retry: 0 })
     }
@@ -242,8 +254,13 @@ impl Stage<'_> {
             None => self.store_input(part.range.clone()).boxed().await.map(|task| (task.input, Some(task)))?,
         };
         let key = chunk_key(self.number, &input);
+        if let Some(result) = self.run.holds.surviving_result(&key) {
+            return Ok((None, self.done(part, key, result, true).boxed().await));
+        }
         match self.run.journal(|journal| (journal.results.get(&key).copied(), journal.split.contains(&key))) {
-            Some((Some((result, _)), _)) => return Ok((None, self.done(part, key, Some(result), true).boxed().await)),
+            Some((Some((result, _)), _)) if !self.run.holds.is_lost(&result) => {
+                return Ok((None, self.done(part, key, Some(result), true).boxed().await));
+            }
             Some((_, true)) => return Ok((None, Step::Split)),
             _ => {}
         }
@@ -297,7 +314,8 @@ impl Stage<'_> {
 
     /// Reads the entries of a result, which the job holds; a file is one entry.
     async fn done(&self, part: &Part, key: String, result: Option<Cid>, is_reused: bool) -> Step {
-        let jobs = self.run.jobs;
+        self.run.holds.note_chunk(&key, result);
+        let jobs = self.run.data();
         let reading = async {
             let result = match result {
                 Some(result) => result,
@@ -347,7 +365,7 @@ impl Stage<'_> {
         let mut failed = Vec::new();
         for (range, id, entries) in ends.into_values() {
             let error = match entries {
-                Ok(entries) => match results.add(self.run.jobs, entries).await {
+                Ok(entries) => match results.add(self.run.data(), entries).await {
                     Ok(()) => continue,
                     Err(error) => self.reject(range.clone(), id, error.to_string()).await,
                 },

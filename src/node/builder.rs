@@ -337,6 +337,7 @@ async fn assemble(
     let data = Arc::new(runner.clone());
     let options = ClusterOptions { repo: repo.clone(), net: net.clone(), data, timing: Timing::default() };
     let cluster = Cluster::start(options, tasks).await?;
+    routing.set_locator(Arc::new(retrieval::ClusterLocator(cluster.clone())));
     Ok((content, Online { net, routing, exchange, cluster }, notices, runner))
 }
 

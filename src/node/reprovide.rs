@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::{base::Cid, routing::RootPages, store::Repo};
+use crate::{base::Cid, dag::parts::is_manifest, routing::RootPages, store::Repo};
+
+/// A page ends early when manifests have added so many links.
+const MAX_PAGE_LINKS: usize = 65_536;
 
 /// Pages of roots: pins first, then the stored holds of all other owners.
 pub fn pages(repo: Repo) -> RootPages {
@@ -10,9 +13,28 @@ pub fn pages(repo: Repo) -> RootPages {
         let repo = repo.clone();
         Box::pin(async move {
             // Reading pins is blocking I/O.
-            crate::base::spawn_blocking(move || page(&repo, after, limit)).await.unwrap_or_default()
+            let reader = repo.clone();
+            let roots = crate::base::spawn_blocking(move || page(&reader, after, limit)).await.unwrap_or_default();
+            with_links_of_manifests(&repo, roots).await
         })
     })
+}
+
+/// Outside peers know no manifest, and search for its links. These come first, as the next page follows the last CID.
+async fn with_links_of_manifests(repo: &Repo, roots: Vec<Cid>) -> Vec<Cid> {
+    let mut cids = Vec::new();
+    for root in roots {
+        if is_manifest(&root)
+            && let Ok(Some(links)) = repo.blocks().links(&root).await
+        {
+            cids.extend(links);
+        }
+        cids.push(root);
+        if cids.len() >= MAX_PAGE_LINKS {
+            break;
+        }
+    }
+    cids
 }
 
 fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {

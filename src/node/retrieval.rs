@@ -1,11 +1,12 @@
-//! Sets up the deny lists and the HTTP services of a node.
+//! Sets up the deny lists and the HTTP services of a node, and lets routing ask the cluster.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{Node, NodeError, Online, bootstrap};
 use crate::{
-    base::{PeerId, Tasks},
+    base::{Cid, PeerId, Tasks},
+    cluster::{Cluster, ClusterError},
     config::{Config, ConfigError, Retrieval},
     deny::{DenyList, Unreadable},
     names::{Names, RecordRouter},
@@ -13,6 +14,7 @@ use crate::{
     routing::{
         Routing,
         http::{HttpRouting, Router},
+        placement::{Locator, PlacedPart, Placement},
     },
     store::Repo,
 };
@@ -65,6 +67,31 @@ impl RecordRouter for Router {
 
     fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize> {
         Box::pin(async move { usize::from(self.put_name(name, record).await) })
+    }
+}
+
+pub(super) struct ClusterLocator(pub Cluster);
+
+impl Locator for ClusterLocator {
+    fn is_member(&self) -> bool {
+        self.0.watch_role().borrow().is_some()
+    }
+
+    fn locate(&self, cid: Cid) -> BoxFuture<'_, Option<Placement>> {
+        Box::pin(async move {
+            let location = match self.0.locate(cid).await {
+                Err(ClusterError::Outdated { .. }) => return Some(Placement::default()),
+                location => location.ok()?,
+            };
+
+            let parts = location.parts.into_iter().map(|located| PlacedPart {
+                root: located.part.root,
+                links: located.part.first..located.part.first.saturating_add(located.part.count),
+                peers: located.peers,
+                is_spread: located.is_spread,
+            });
+            Some(Placement { peers: location.peers, pin: location.above.last().copied(), parts: parts.collect() })
+        })
     }
 }
 

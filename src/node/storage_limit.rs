@@ -50,6 +50,7 @@ pub fn apply(storage: &Storage, repo: &Repo) -> Result<(), NodeError> {
     let role = Cluster::role_on_disk(repo.dir()).unwrap_or_default();
     let max_bytes = max_bytes(storage.max, role, blocks.stat().disk_bytes, repo.free_bytes()?);
     blocks.set_limit(Some(max_bytes), storage.watermark_percent);
+    blocks.set_collects_garbage(storage.collect);
     Ok(())
 }
 

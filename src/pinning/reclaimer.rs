@@ -85,6 +85,7 @@ impl Reclaimer {
     }
 
     async fn tick(&mut self) -> Result<(), PinningError> {
+        self.content.repo().blocks().transit().clear_if_idle();
         if self.pins().has_unsaved_lists() {
             self.pins().save_lists().await?;
         }

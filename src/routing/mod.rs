@@ -11,6 +11,7 @@ mod announcer;
 mod compat;
 pub mod find;
 pub(crate) mod http;
+pub(crate) mod placement;
 pub mod provide;
 pub mod rank;
 pub mod reputation;

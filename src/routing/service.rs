@@ -1,12 +1,17 @@
 //! The routing service: one handle for reputation, provider searches, hints and provider records.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use tokio::sync::{Semaphore, mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
 
 pub use super::announcements::ProvideStat;
 use super::{
@@ -14,6 +19,7 @@ use super::{
     announcements::Announcements,
     announcer::{Progress, announcer, forward_in_bursts},
     find::{CandidateFilter, Hints},
+    placement::{Locator, Placements},
     reputation_store::ReputationStore,
 };
 use crate::{
@@ -58,7 +64,7 @@ pub struct Candidate {
     pub source: CandidateSource,
 }
 
-/// Lists the roots to announce in pages, in any stable order: `(after, limit)` returns at most `limit` roots behind
+/// Lists the roots to announce in pages, in any stable order: `(after, limit)` returns about `limit` roots behind
 /// `after`; an empty page ends the list.
 pub type RootPages = Arc<dyn Fn(Option<Cid>, usize) -> BoxFuture<'static, Vec<Cid>> + Send + Sync>;
 
@@ -74,6 +80,7 @@ struct Inner {
     dht: Dht,
     reputation: ReputationStore,
     hints: Mutex<Hints>,
+    placements: OnceLock<Placements>,
     searches: Arc<Semaphore>,
     announce: mpsc::Sender<Cid>,
     announce_later: mpsc::Sender<Cid>,
@@ -101,6 +108,7 @@ impl Routing {
             net,
             reputation,
             hints: Mutex::new(Hints::new()),
+            placements: OnceLock::new(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
             announce,
             announce_later,
@@ -170,6 +178,37 @@ impl Routing {
                 return;
             }
         }
+    }
+
+    /// Lets searches and readers ask a cluster, until the service stops.
+    pub(crate) fn set_locator(&self, locator: Arc<dyn Locator>) {
+        self.inner.placements.get_or_init(|| Placements::new(Arc::downgrade(&locator)));
+        self.inner.tasks.spawn("locator", async move {
+            let _owned = locator;
+            std::future::pending::<()>().await;
+        });
+    }
+
+    /// `Some` while this node is a member of a cluster.
+    pub(crate) fn placements(&self) -> Option<&Placements> {
+        self.inner.placements.get().filter(|placements| placements.is_member())
+    }
+
+    /// The members that the cluster names for `cid`. For a part, the providers of its pin follow: no member may have
+    /// copied it yet.
+    pub(crate) async fn find_in_cluster(&self, cid: Cid) -> Option<BoxStream<'static, Candidate>> {
+        let mut placement = self.placements()?.ask(cid).await?;
+
+        let mut filter = CandidateFilter::new(self.inner.net.local_peer());
+        let mut holders = Vec::new();
+        for peer in placement.peers.drain(..) {
+            let candidate = Candidate { peer, addrs: Vec::new(), source: CandidateSource::Hint };
+            holders.extend(filter.admit(peer, self.inner.reputation.fitness(&peer), candidate));
+        }
+        holders.extend(filter.rest());
+
+        let sources = placement.pin.map(|pin| ReceiverStream::new(self.find(&pin)));
+        Some(stream::iter(holders).chain(stream::iter(sources).flatten()).boxed())
     }
 
     /// Records for an hour that `peer` may provide `cid`.

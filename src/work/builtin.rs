@@ -9,8 +9,9 @@ use serde_json::json;
 
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
+    base::Cid,
     cluster::{BoxFuture, model::spec::PIN_KIND},
-    content::{ContentError, ExportOptions, TreeEvent},
+    content::{Content, ContentError, ExportOptions, TreeEvent},
     store::PinKind,
 };
 
@@ -64,8 +65,7 @@ impl InputTask {
                 context.output(format!("{}\n", json!({"ok": bad.is_empty(), "bad": bad}))).await
             }
             InputTask::Hash => {
-                // Now an error names the missing block; while the list is written, it would be one of the list.
-                content.fetch(&input).await?;
+                fetch_if_small(content, input).await?;
                 context.output_stream(hashes(content.walk(input))).await
             }
             InputTask::DagStat => {
@@ -74,11 +74,20 @@ impl InputTask {
                 context.output(format!("{}\n", json!({"blocks": blocks, "bytes": bytes}))).await
             }
             InputTask::CarExport => {
-                content.fetch(&input).await?;
+                fetch_if_small(content, input).await?;
                 context.output_stream(content.export(input, ExportOptions::default()).map_err(io::Error::other)).await
             }
         }
     }
+}
+
+/// Fetches an input before its output is begun, unless it would take much of the free space.
+async fn fetch_if_small(content: &Content, input: Cid) -> Result<(), ContentError> {
+    let bytes = Box::pin(content.node_stat(&input.into())).await?.cumulative_size;
+    if bytes.is_none_or(|bytes| bytes <= content.repo().blocks().free_bytes() / 8) {
+        content.fetch(&input).await?;
+    }
+    Ok(())
 }
 
 impl TaskHandler for InputTask {

@@ -241,7 +241,7 @@ impl TaskRunner {
             let _until_stored = content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
-                if repo.blocks().disk_cache().is_some() {
+                if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
                     // The result may link to blocks that the handler has only read.
                     Box::pin(content.fetch(cid)).await?;
                 }

@@ -1,6 +1,10 @@
 //! What `crate::jobs` needs of the cluster: calls to the leader, and on the leader the log.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::sync::mpsc;
 
@@ -23,6 +27,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const CHECK_TERM: Duration = Duration::from_secs(1);
 /// How long a new cluster may take to reach its feature level.
 const LEVEL_LIMIT: Duration = Duration::from_secs(8);
+/// The most spread nodes above a part whose owners are looked up.
+const MAX_NODES_ABOVE: usize = 256;
 /// Records that are read at once.
 const PAGE: usize = 1_000;
 /// Holds that one log entry changes.
@@ -58,14 +64,29 @@ impl Cluster {
         services.jobs.answer(from, request).await
     }
 
-    /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold.
+    /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold, as a whole or as a part.
     pub(crate) async fn pin_status_without_jobs(&self, root: Cid) -> Result<Option<PinStatus>, ClusterError> {
-        let Some(details) = self.pin_details(root).await? else { return Ok(None) };
-        let is_of_job = |hold: &Entry| Owner::parse(&hold.id.owner).is_job();
+        let mut status = None;
+        let mut open = vec![root];
+        let mut seen = BTreeSet::new();
 
-        // A leader that reports no holds is of a release without detached jobs.
-        let is_pinned = details.entries.is_empty() || !details.entries.iter().all(is_of_job);
-        Ok(is_pinned.then_some(details.status))
+        while let Some(cid) = open.pop() {
+            let Some(details) = self.pin_details(cid).await? else { continue };
+            status = status.or(Some(details.status));
+            // A leader that reports no holds is of a release without detached jobs.
+            if details.entries.is_empty() {
+                return Ok(status);
+            }
+
+            for hold in details.entries {
+                match Owner::parse(&hold.id.owner) {
+                    Owner::PartOf(above) if seen.len() < MAX_NODES_ABOVE && seen.insert(above) => open.push(above),
+                    Owner::PartOf(_) | Owner::Job(_) | Owner::Checkpoint { .. } => {}
+                    _ => return Ok(status),
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// `Some` while this node leads.

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::{Follow, open};
 use crate::{
     base::Cid,
-    content::{Content, ContentError, PinProgress, pins::fetch_all},
+    content::{Content, ContentError, PinProgress, Purpose, pins::fetch_all},
 };
 
 /// The declared bytes of the DAGs that are fetched at once. They are wasted if their readers start elsewhere, which on a
@@ -39,7 +39,7 @@ impl Content {
             async move {
                 match content.repo.blocks().has(&root).await {
                     Ok(false) if whole => drop(content.prefetch(root, &budget).await),
-                    Ok(false) => drop(content.source(root).get(&root).await),
+                    Ok(false) => drop(content.source(root).reading().get(&root).await),
                     _ => {}
                 }
             }
@@ -51,12 +51,15 @@ impl Content {
     /// block counts as complete. Errors when more arrives than the links declare. Nothing is synced or protected.
     pub(crate) async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {
         let (source, mut missing) = (self.source(root), 0u64);
-        for (cid, bytes) in open(&source, root, Follow::Links).await?.1 {
+        for (cid, bytes) in open(&source.clone().reading(), root, Follow::Links).await?.1 {
             if !source.blocks.has(&cid).await? {
                 missing = missing.saturating_add(if bytes == 0 { u64::MAX } else { bytes });
             }
         }
         if missing == 0 || missing > BUDGET_BYTES.into() {
+            return Ok(());
+        }
+        if self.purpose == Purpose::User && Box::pin(self.is_in_spread_pin(root)).await {
             return Ok(());
         }
         let _share = budget.0.acquire_many(missing as u32).await;

@@ -117,7 +117,9 @@ async fn run(source: &BlockSource, reader: &ReadProgress, root: Cid, follow: Fol
 async fn fetch(source: &BlockSource, cid: Cid) -> Result<FetchedBlock, ContentError> {
     let was_missing = source.blocks.served_size(&cid).await.is_none();
     let bytes = source.fetch_ahead(&cid).await?;
-    let is_leaf = source.blocks.claim_leaves([&cid])[0].is_some() || Codec::from(cid.codec()) == Codec::Raw;
+    let is_leaf = source.blocks.claim_leaves([&cid])[0].is_some()
+        || Codec::from(cid.codec()) == Codec::Raw
+        || source.blocks.transit().has_leaf(&cid);
     Ok(FetchedBlock { cid, bytes, was_missing, is_leaf })
 }
 

@@ -12,7 +12,7 @@ use crate::{
     dag::{DagPath, read::DirEntry},
     jobs::{
         Error, from_json,
-        holds::{Holds, fetch_held},
+        holds::{Holds, fetch_held, measure},
         journal::Journal,
         lock,
         run::is_passing,
@@ -70,13 +70,22 @@ impl Leader {
         let content = &self.jobs.content;
 
         // A leecher may be connected to masters only.
-        if self.log.is_leecher(&author) && !matches!(self.jobs.cluster()?.pin_status(cid).await, Ok(Some(_))) {
+        if self.log.is_leecher(&author)
+            && !matches!(self.jobs.cluster()?.pin_status(cid).await, Ok(Some(_)))
+            && self.has_space_for(cid).await?
+        {
             fetch_held(content, cid).await?;
         }
-        if self.keep(entry, &entry.owner(), cid).await?.holders == [author] {
+        if self.keep(entry, &entry.owner(), cid).await?.holders == [author] && self.has_space_for(cid).await? {
             fetch_held(content, cid).await?;
         }
         Ok(())
+    }
+
+    /// Whether an input may go through this node's store. Members copy a larger one from where it is.
+    pub(super) async fn has_space_for(&self, input: Cid) -> Result<bool, Error> {
+        let bytes = self.jobs.link("", input).await?.0.tsize;
+        Ok(!self.jobs.content.is_in_spread_pin(input).boxed().await && self.jobs.has_space_for(bytes).await)
     }
 
     /// Replaces the checkpoint. `journal` must continue the one that [`Leader::restore`] has returned.
@@ -132,7 +141,7 @@ impl Leader {
         from_json(self.jobs.content.with_timeout(limit).cat_all(path, MAX_JOURNAL_BYTES).await?)
     }
 
-    /// The journal with its results, which this node then holds. It waits for as long as the checkpoint cannot be read:
+    /// The journal with its results, which this node holds if they are few. It waits for as long as the checkpoint cannot be read:
     /// only a user can tell that its holders will not return.
     pub(super) async fn restore(&self, entry: &Entry, holds: &Holds<'_>) -> Journal {
         let Some((_, cid)) = entry.record.borrow().checkpoint else {
@@ -165,7 +174,17 @@ impl Leader {
     async fn read_checkpoint(&self, entry: &Entry, root: Cid, holds: &Holds<'_>) -> Result<Journal, Error> {
         let content = self.jobs.content.with_timeout(RESTORE_TIMEOUT);
         holds.insert(root, content.hold(root).await?);
-        let bytes = fetch_held(&content, root).await?;
+        let declared = match &holds.remote {
+            Some(remote) => remote.takes(&content, root).boxed().await?,
+            None => None,
+        };
+        let is_copied = declared.is_some()
+            && self.jobs.cluster()?.pin_status(root).boxed().await?.is_some_and(|status| status.complete() > 0);
+        let bytes = match declared {
+            Some(bytes) if is_copied && entry.terms.account.is_none() => bytes,
+            Some(_) => measure(&content, root).await?,
+            None => fetch_held(&content, root).await?,
+        };
         entry.usage.results.set(bytes.saturating_sub(entry.usage.journal.bytes()));
 
         let mut journal = self.read_journal(entry, RESTORE_TIMEOUT).await?;

@@ -10,12 +10,14 @@ use futures::{FutureExt, future::try_join_all};
 use super::{Entry, Leader, PAUSE, Record, Spec, checkpoint::Copies};
 use crate::{
     base::{Cid, PeerId, alongside, time},
+    content::PinProgress,
     jobs::{
         Error, FailedTask, Job, JobOutput, JobState,
-        holds::{Holds, fetch_held, fetch_within},
+        holds::{Holds, measure, within},
         journal::Journal,
         lock,
         quota::Quota,
+        remote::{COPY_INTERVAL, Remote},
         run::{Detached, Run, is_passing},
         status::shortened,
     },
@@ -66,7 +68,7 @@ async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(),
     }
 
     let quota = leader.quota(&entry.terms)?;
-    let holds = Holds::new(quota.as_ref(), &entry.usage.results);
+    let holds = Holds::new(quota.as_ref().zip(Some(&entry.usage.results)), Remote::new(&leader.jobs, true));
     let is_cancelled = move |record: &Record| !record.is_in_round(round_ms);
 
     // Without the journal nothing is saved, so an unread checkpoint stays as it is.
@@ -87,6 +89,7 @@ impl Coordinator<'_> {
         let Coordinator { leader: Leader { jobs, log, .. }, entry, round_ms, journal, holds, .. } = self;
         let Spec { mut job, author, reuse, .. } = self.leader.spec(&entry.id)?;
         let inputs = jobs.resolve_inputs(&mut job).await?;
+        jobs.prepare_for_spread(&inputs).await;
         let _inputs = jobs.content.hold_all(&inputs).await?;
 
         // The submitter may go offline once the job leaves `Pending`, so its inputs are copied first.
@@ -97,7 +100,8 @@ impl Coordinator<'_> {
         let mut plans = job.plan()?;
         plans.iter_mut().zip(reuse).for_each(|(plan, reuse)| plan.reuse = reuse);
         let detached = Some(Detached { id: &entry.id, round_ms: *round_ms, leader: log, journal });
-        let run = Run { jobs, job: &job, plans: &plans, author, progress: &entry.progress, holds, detached };
+        let run =
+            Run { jobs, spread: None, job: &job, plans: &plans, author, progress: &entry.progress, holds, detached };
         let running = async {
             let ended = run.stages().boxed().await;
             // So that no checkpoint is dropped in the middle of its write.
@@ -165,7 +169,12 @@ impl Coordinator<'_> {
             if matches!(pinned, Ok(Some(status)) if status.complete() > 0) {
                 borrowed.push(position);
             } else {
-                charge.absorb(fetch_within(quota, &jobs.content, *input).await?);
+                let progress = PinProgress::default();
+                let reading = match self.leader.has_space_for(*input).await? {
+                    true => jobs.content.fetch_counted(input, &progress).boxed(),
+                    false => jobs.content.read_counted(*input, &progress).boxed(),
+                };
+                charge.absorb(within(quota, &progress, reading).await?);
             }
         }
 
@@ -193,7 +202,7 @@ impl Coordinator<'_> {
             output.notes.push(format!("the result had {} of {wanted} copies when the job ended", holders.len()));
         }
         if self.quota.is_some() {
-            entry.usage.results.set(fetch_held(&leader.jobs.content, result).await?);
+            entry.usage.results.set(measure(&leader.jobs.content, result).await?);
         }
 
         // The last checkpoint must not keep the results when users remove their pin.
@@ -205,7 +214,10 @@ impl Coordinator<'_> {
         let began = time::now();
         loop {
             tokio::time::sleep((began.elapsed() / 2).clamp(CHECKPOINTS, MAX_CHECKPOINTS)).await;
-            self.save().await;
+            // The copies of large results would take the space that the stage's result needs soon.
+            if self.holds.active_remote().is_none() || began.elapsed() >= COPY_INTERVAL {
+                self.save().await;
+            }
         }
     }
 

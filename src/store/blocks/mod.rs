@@ -214,10 +214,11 @@ impl Blocks {
     /// As [`Blocks::put`], for blocks from other peers: a long download leaves the page cache.
     pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner.core.tiering.fetched.fetch_add(blocks.len() as u64, Ordering::Relaxed);
-        let blocks = match self.disk_cache() {
+        let mut blocks = match self.disk_cache() {
             Some(cache) => cache.take_expected(blocks).await,
             None => blocks,
         };
+        self.transit().take_expected(&mut blocks);
         if blocks.is_empty() {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use super::{Archive, Blocks, core::Core, locations::BlockKey};
 use crate::{
     base::{Cid, time},
-    store::{DiskCache, StoreError, encoding::u32_at},
+    store::{DiskCache, StoreError, cache::Transit, encoding::u32_at},
 };
 
 /// Slots for the times of reads. Blocks share them, so that a cold block may pass for a warm one, but not the reverse.
@@ -45,6 +45,8 @@ pub(super) struct Tiering {
     /// Weak, as the archive uses the store.
     archive: RwLock<Option<Weak<dyn Archive>>>,
     cache: OnceLock<DiskCache>,
+    transit: Transit,
+    collects_garbage: AtomicBool,
     /// Seconds since boot; only with an archive.
     reads: OnceLock<Box<[AtomicU32]>>,
     /// A put has passed the watermark.
@@ -123,6 +125,19 @@ impl Blocks {
 
     pub(crate) fn disk_cache(&self) -> Option<&DiskCache> {
         self.tiering().cache.get()
+    }
+
+    pub(crate) fn transit(&self) -> &Transit {
+        &self.tiering().transit
+    }
+
+    /// Whether the node collects garbage by itself, so that a cache in the store takes no space from others.
+    pub(crate) fn collects_garbage(&self) -> bool {
+        self.tiering().collects_garbage.load(Relaxed)
+    }
+
+    pub(crate) fn set_collects_garbage(&self, collects: bool) {
+        self.tiering().collects_garbage.store(collects, Relaxed);
     }
 
     /// As [`Blocks::size`], also for a block that only the disk cache has.

@@ -4,6 +4,7 @@
 
 mod arc;
 mod disk;
+mod transit;
 
 use std::{
     hash::Hash,
@@ -11,7 +12,10 @@ use std::{
 };
 
 use self::arc::AdaptiveCache;
-pub(crate) use self::disk::{DiskCache, ReaderId};
+pub(crate) use self::{
+    disk::{DiskCache, ReaderId},
+    transit::Transit,
+};
 
 /// Memory per value beside its own bytes: list and table entries, and the allocation's header.
 const OVERHEAD_BYTES: u64 = 256;

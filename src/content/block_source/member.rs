@@ -1,0 +1,187 @@
+//! Fetching on a member of a cluster: which holders are asked, and whether a block is stored or only passes through.
+//!
+//! A stored block keeps everything below it from being reclaimed, this member's copies too. So no reader stores any block
+//! of a spread pin.
+
+use std::{
+    num::NonZeroUsize,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use lru::LruCache;
+
+use super::BlockSource;
+use crate::{
+    base::{Block, Cid, Codec, heavy},
+    content::{
+        ContentError, Purpose,
+        lineage::{Lineage, Place, Unanswered},
+    },
+    dag,
+    exchange::{Exchange, Session},
+    routing::Routing,
+};
+
+/// The names of a sharded directory lead to its parts in any order.
+const MAX_SESSIONS: NonZeroUsize = NonZeroUsize::new(256).expect("it is not 0");
+
+/// What a source's caller needs of fetched blocks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeping {
+    /// They have to be stored.
+    Needed,
+    /// Users expect them to be stored, as after `refs -r`, unless the cluster keeps them in a large pin.
+    Usual,
+    /// They are stored only as a cache.
+    Optional,
+}
+
+/// Shared by the clones of a source.
+pub(in crate::content) struct MemberState {
+    routing: Routing,
+    lineage: Arc<Lineage>,
+    purpose: Purpose,
+    /// Once a block has passed through, all do: the source's root would not lead to them.
+    is_passing: AtomicBool,
+    has_fetched: AtomicBool,
+    /// One for each part, so that holders are not asked for the blocks of other parts.
+    sessions: Mutex<Option<LruCache<Cid, Session>>>,
+}
+
+impl MemberState {
+    /// `None` outside a cluster.
+    pub(in crate::content) fn new(routing: &Routing, lineage: &Arc<Lineage>, purpose: Purpose) -> Option<Arc<Self>> {
+        routing.placements().filter(|_| purpose != Purpose::Repair)?;
+        Some(Arc::new(MemberState {
+            routing: routing.clone(),
+            lineage: lineage.clone(),
+            purpose,
+            is_passing: AtomicBool::new(purpose == Purpose::Job),
+            has_fetched: AtomicBool::new(false),
+            sessions: Mutex::default(),
+        }))
+    }
+
+    pub(super) fn note(&self, cid: &Cid, block: &[u8], is_root: bool) {
+        self.lineage.note(cid, block, is_root);
+    }
+}
+
+impl BlockSource {
+    /// Whether fetched blocks are known to pass through.
+    pub(super) fn is_passing(&self) -> bool {
+        self.may_pass() && self.member.as_ref().is_some_and(|member| member.is_passing.load(Relaxed))
+    }
+
+    /// A disk cache takes the place of the memory.
+    pub(super) fn may_pass(&self) -> bool {
+        self.member.is_some() && self.keeping != Keeping::Needed && self.reader.is_none()
+    }
+
+    pub(super) async fn fetch_as_member(
+        &self,
+        member: &MemberState,
+        exchange: &Exchange,
+        cid: &Cid,
+        declared: Option<u64>,
+    ) -> Result<Bytes, ContentError> {
+        let transit = self.blocks.transit();
+        let place = match (member.lineage.origin_of(cid), member.routing.placements()) {
+            (Some(origin), Some(placements)) => origin.place(placements).await,
+            _ => Ok(None),
+        };
+        self.decide(member, &place);
+
+        // Only the first block itself can tell that it is the root of a large pin.
+        let is_first = !member.has_fetched.load(Relaxed) && matches!(place, Ok(None));
+        let is_undecided = is_first && self.may_pass() && !self.is_passing() && Codec::from(cid.codec()) != Codec::Raw;
+        let is_held_back = is_undecided || self.is_passing();
+        if !is_held_back {
+            self.release_ahead(cid).await;
+        }
+
+        let mut session = self.main_session(exchange).clone();
+        if let Ok(Some(place)) = &place
+            && place.root != self.root
+        {
+            session = self.session_for(member, exchange, place);
+        }
+
+        let expected = is_held_back.then(|| transit.expect(cid));
+        let bytes = match transit.get(cid) {
+            Some(bytes) => bytes,
+            None => self.receive(&session, cid, declared).await?,
+        };
+        drop(expected);
+
+        if is_undecided {
+            self.passes_by_block(cid, &bytes).await;
+        }
+        member.has_fetched.store(true, Relaxed);
+        if self.is_passing() {
+            return Ok(bytes);
+        }
+
+        if self.reader.is_some()
+            && let Some(cache) = self.blocks.disk_cache()
+            && transit.get(cid).is_some()
+        {
+            cache.put(Block::verify(*cid, bytes.clone())?).await;
+        }
+        // Another reader may have kept it out of the store.
+        if self.reader.is_none() && transit.was_used() && !self.blocks.has(cid).await? {
+            self.release_ahead(cid).await;
+            self.store(cid, &bytes).await?;
+            transit.remove(cid);
+        }
+        self.list_root().await;
+        Ok(bytes)
+    }
+
+    /// Decides by a block that may be the root of a large pin; returns whether blocks pass through.
+    pub(super) async fn passes_by_block(&self, cid: &Cid, bytes: &Bytes) -> bool {
+        heavy::step(dag::decoding_cost(cid, bytes)).await;
+        if let Some(member) = self.member.as_deref().filter(|_| !self.is_passing())
+            && let Some(placements) = member.routing.placements()
+            && let Some(node) = member.lineage.note(cid, bytes, *cid == self.root)
+        {
+            self.decide(member, &node.place(placements).await);
+        }
+        self.is_passing()
+    }
+
+    /// Lets blocks pass through from now on, if a block at this place should.
+    fn decide(&self, member: &MemberState, place: &Result<Option<Place>, Unanswered>) {
+        if !self.may_pass() || self.is_passing() {
+            return;
+        }
+
+        let capacity = self.blocks.capacity();
+        let is_large = match place {
+            Ok(None) => false,
+            Ok(Some(Place { whole_bytes: Some(bytes), .. })) => capacity.is_some_and(|capacity| *bytes > capacity / 4),
+            Ok(Some(_)) | Err(Unanswered) => true,
+        };
+
+        // The last quarter is left to copies and uploads.
+        let is_full = capacity.is_some_and(|capacity| self.blocks.free_bytes() < capacity / 4);
+        let is_collected = member.purpose == Purpose::User && self.blocks.collects_garbage();
+        if is_large || self.keeping == Keeping::Optional && is_full && !is_collected {
+            member.is_passing.store(true, Relaxed);
+        }
+    }
+
+    fn session_for(&self, member: &MemberState, exchange: &Exchange, place: &Place) -> Session {
+        let open = || {
+            place.peers.iter().for_each(|peer| member.routing.hint(&place.root, *peer, Vec::new()));
+            exchange.session_of(&place.root, self.request.clone())
+        };
+
+        let mut sessions = member.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        sessions.get_or_insert_with(|| LruCache::sparse(MAX_SESSIONS)).get_or_insert(place.root, open).clone()
+    }
+}

@@ -1,0 +1,101 @@
+//! Where the cluster keeps the entries of a stage, and chunks that follow those parts.
+//!
+//! Only chunks of `--each` follow them. A program that sees its whole chunk would otherwise give results that depend on
+//! the sizes of the workers.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+};
+
+use super::{Jobs, input::Input, spec::Plan};
+use crate::{
+    base::{Cid, heavy},
+    dag::{hamt::hash_name, read::DirEntry},
+};
+
+/// Empty for a list, and outside a cluster.
+#[derive(Default)]
+pub struct Locality {
+    /// The roots of the parts; `None` stands for all entries whose place is unknown.
+    roots: Vec<Option<Cid>>,
+    /// For each entry, its position in `roots`.
+    parts: Vec<usize>,
+    is_spread: bool,
+}
+
+impl Locality {
+    /// Looks up the parts of an input that was just read, and may sort its entries by them.
+    pub async fn arrange(jobs: &Jobs, input: &mut Input, plan: &Plan, is_reused: bool) -> Locality {
+        let mut locality = Locality::default();
+        let (Input::Entries(entries), Some(_)) = (input, &jobs.cluster) else { return locality };
+
+        let mut numbers = HashMap::new();
+        for entry in entries.iter() {
+            let place = jobs.content.place_of(&entry.cid).await;
+            locality.is_spread |= place.as_ref().is_some_and(|place| place.whole_bytes.is_none());
+
+            let root = place.map(|place| place.root);
+            let number = *numbers.entry(root).or_insert(locality.roots.len());
+            if number == locality.roots.len() {
+                locality.roots.push(root);
+            }
+            locality.parts.push(number);
+            tokio::task::consume_budget().await;
+        }
+
+        if locality.is_spread && plan.each && (!is_reused || locality.is_scattered()) {
+            heavy::step(entries.len() * size_of::<DirEntry>()).await;
+            locality.sort(entries, is_reused);
+        }
+        locality
+    }
+
+    /// Whether neighbours by name are mostly in different parts, as in a sharded directory.
+    fn is_scattered(&self) -> bool {
+        let runs = self.parts.chunk_by(|a, b| a == b).count();
+        runs > self.parts.len() / 4 && runs > 2 * self.roots.len()
+    }
+
+    fn sort(&mut self, entries: &mut Vec<DirEntry>, is_reused: bool) {
+        let mut placed = Vec::from_iter(self.parts.drain(..).zip(entries.drain(..)));
+        match is_reused {
+            // Unlike the parts, this order stays the same when other files change.
+            true => placed.sort_by_cached_key(|(_, entry)| shard_order(&entry.name)),
+            false => placed.sort_by_key(|(part, _)| *part),
+        }
+        (self.parts, *entries) = placed.into_iter().unzip();
+    }
+
+    /// Cuts chunks where a part ends, unless their results are reused or the user has chosen their size.
+    pub fn align(&self, chunks: Vec<Range<usize>>, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
+        if !self.is_spread || !plan.each || is_reused || plan.reduce || plan.chunk.is_some() {
+            return chunks;
+        }
+
+        let mut aligned = Vec::new();
+        for chunk in chunks {
+            let mut start = chunk.start;
+            for run in self.parts[chunk].chunk_by(|a, b| a == b) {
+                aligned.push(start..start + run.len());
+                start += run.len();
+            }
+        }
+        aligned
+    }
+
+    /// The part or pin with most of a chunk's bytes.
+    pub fn near(&self, input: &Input, chunk: Range<usize>) -> Option<Cid> {
+        let mut bytes = BTreeMap::<usize, u64>::new();
+        for (part, entry) in self.parts.get(chunk.clone())?.iter().zip(input.entries().get(chunk)?) {
+            let sum = bytes.entry(*part).or_default();
+            *sum = sum.saturating_add(entry.tsize);
+        }
+        self.roots[bytes.into_iter().max_by_key(|(_, sum)| *sum)?.0]
+    }
+}
+
+/// Sorts paths as sharded directories sort their links.
+fn shard_order(path: &[u8]) -> Vec<u64> {
+    path.split(|byte| *byte == b'/').map(hash_name).collect()
+}

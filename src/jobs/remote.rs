@@ -1,0 +1,276 @@
+//! Results that are too large for the node that runs the job.
+//!
+//! They stay on their workers until their stage ends. Then the cluster copies the merged folder from there, under a
+//! lease. If a result is lost before that, the stage runs again for it. Start with [`Remote::takes`].
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use tokio::sync::OnceCell;
+
+use super::{Error, Jobs, executor::FETCHES, lease::Lease, lock, results::store_paths};
+use crate::{
+    base::{Cid, PeerId, random},
+    cluster::{Cluster, catalog::Owner, state::HOLDS_LEVEL},
+    content::{Content, PinProgress, Purpose},
+    dag::read::DirEntry,
+};
+
+/// Of the results of one detached job, the leader stores at most so many bytes, and this part of its capacity.
+const LEADER_BYTES: u64 = 64 << 20;
+const LEADER_SHARE: u64 = 32;
+/// How often the results of a long stage are copied. Workers keep them for an hour at least.
+pub const COPY_INTERVAL: Duration = Duration::from_secs(1_200);
+/// How often a stage that is ending asks whether the workers with its results are alive.
+const WORKERS_INTERVAL: Duration = Duration::from_secs(2);
+/// A result counts as lost when one of its blocks takes longer.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct Remote {
+    /// Stores nothing that it reads, and what it writes is reclaimed.
+    pub jobs: Jobs,
+    cluster: Cluster,
+    /// Of the leases. It names no detached job, whose clean-up would keep them.
+    owner: Owner,
+    /// The most bytes of results that this node stores; it also leaves half of its free space.
+    max_local_bytes: u64,
+    /// Whether the cluster can spread pins.
+    is_possible: OnceCell<bool>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    is_active: bool,
+    local_bytes: u64,
+    /// The results that the job has fetched into this node's store.
+    fetched: Vec<Cid>,
+    /// The results that are not part of an ended stage yet.
+    results: HashMap<Cid, RemoteResult>,
+    lost: HashSet<Cid>,
+    losses: usize,
+    /// On the results of stages, and on those of the tasks of running stages.
+    stage_leases: Vec<Lease>,
+    task_leases: Vec<Lease>,
+}
+
+struct RemoteResult {
+    worker: Option<PeerId>,
+    bytes: u64,
+    is_leased: bool,
+}
+
+impl Remote {
+    /// `None` if the job runs without a cluster.
+    pub fn new(jobs: &Jobs, is_detached: bool) -> Option<Remote> {
+        let capacity = jobs.content.repo().blocks().capacity().unwrap_or(u64::MAX);
+        Some(Remote {
+            cluster: jobs.cluster.clone()?,
+            jobs: jobs.for_cluster(),
+            owner: Owner::Job(data_encoding::BASE32_NOPAD.encode(&random::bytes::<10>()).to_ascii_lowercase()),
+            max_local_bytes: if is_detached { LEADER_BYTES.min(capacity / LEADER_SHARE) } else { u64::MAX },
+            is_possible: OnceCell::new(),
+            state: Mutex::default(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    /// Whether any result has stayed on other members.
+    pub fn is_active(&self) -> bool {
+        self.state().is_active
+    }
+
+    /// The declared size of a result that stays on other members; `None` if this node is to fetch it.
+    pub async fn takes(&self, content: &Content, result: Cid) -> Result<Option<u64>, Error> {
+        if content.has_all_blocks(&result).boxed().await? {
+            return Ok(None);
+        }
+        let stat = content.for_purpose(Purpose::Job).node_stat(&result.into()).boxed().await?;
+        let bytes = stat.cumulative_size.unwrap_or(stat.block_size);
+
+        if !self.is_active() && (self.reserve(bytes).await || !self.is_possible().await) {
+            if !content.repo().blocks().has(&result).await.unwrap_or(true) {
+                self.state().fetched.push(result);
+            }
+            return Ok(None);
+        }
+        self.state().is_active = true;
+        Ok(Some(bytes))
+    }
+
+    /// Counts a result, and returns whether this node has the space for all so far.
+    async fn reserve(&self, bytes: u64) -> bool {
+        let total = {
+            let mut state = self.state();
+            state.local_bytes = state.local_bytes.saturating_add(bytes);
+            state.local_bytes
+        };
+        total <= self.max_local_bytes && self.jobs.has_space_for(total).await
+    }
+
+    async fn is_possible(&self) -> bool {
+        let ask = || self.cluster.feature_level().map(|level| level.map(|level| level >= HOLDS_LEVEL)).boxed();
+        // Without an answer a fetch would fill this node, whereas a lease waits for the masters.
+        self.is_possible.get_or_try_init(ask).await.copied().unwrap_or(true)
+    }
+
+    pub fn insert(&self, result: Cid, worker: Option<PeerId>, bytes: u64) {
+        let mut state = self.state();
+        state.results.insert(result, RemoteResult { worker, bytes, is_leased: false });
+        state.lost.remove(&result);
+    }
+
+    pub fn is_lost(&self, result: &Cid) -> bool {
+        self.state().lost.contains(result)
+    }
+
+    /// How many results were found lost so far.
+    pub fn losses(&self) -> usize {
+        self.state().losses
+    }
+
+    /// Awaits the end of a stage that began at so many `losses`, unless results are lost.
+    pub async fn unless_lost<T>(&self, losses: usize, end: BoxFuture<'_, Result<T, Error>>) -> Result<T, Error> {
+        let watching = async {
+            while self.losses() == losses {
+                tokio::time::sleep(WORKERS_INTERVAL).await;
+                self.check_absent_workers().boxed().await;
+            }
+        };
+        let error = tokio::select! {
+            biased;
+            () = watching => return Err(Error::ResultsLost),
+            ended = end => match ended {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            },
+        };
+
+        let all = Vec::from_iter(self.state().results.keys().copied());
+        self.check(all).boxed().await;
+        Err(if self.losses() == losses { error } else { Error::ResultsLost })
+    }
+
+    async fn check_absent_workers(&self) {
+        let Ok(status) = self.cluster.status().await else { return };
+        let alive: HashSet<PeerId> = status.members.iter().filter(|it| it.state == "alive").map(|it| it.peer).collect();
+
+        let mut doubtful = Vec::new();
+        for (cid, result) in &self.state().results {
+            if result.worker.is_some_and(|worker| !alive.contains(&worker)) {
+                doubtful.push(*cid);
+            }
+        }
+        self.check(doubtful).await;
+    }
+
+    /// Reads results, and marks those as lost that no member sends.
+    async fn check(&self, results: Vec<Cid>) {
+        if results.is_empty() {
+            return;
+        }
+        let content = &self.jobs.content.with_timeout(CHECK_TIMEOUT);
+        content.repo().blocks().transit().clear();
+
+        let check_one = |cid: Cid| async move {
+            let is_lost = content.read_counted(cid, &PinProgress::default()).boxed().await.is_err();
+            let mut state = self.state();
+            if is_lost {
+                state.results.remove(&cid);
+                state.lost.insert(cid);
+                state.losses += 1;
+            } else if let Some(result) = state.results.get_mut(&cid) {
+                result.worker = None;
+            }
+        };
+        stream::iter(results).for_each_concurrent(FETCHES, check_one).await;
+    }
+
+    /// Has the cluster copy the result of a stage, and keep it while the job runs. Returns a note if copies are lacking.
+    pub async fn copy(&self, root: Cid) -> Result<Option<String>, Error> {
+        self.jobs.content.announce(&root).await;
+        let lease = Lease::new(&self.jobs, &self.owner, root).await?;
+        let status = self.cluster.wait_for_copies(root).boxed().await?;
+        self.state().stage_leases.push(lease);
+
+        let wanted = status.replicas.len().min(status.target as usize);
+        Ok((status.complete() < wanted).then(|| format!("its result had {} of {wanted} copies", status.complete())))
+    }
+
+    /// Gives up the results of tasks, once those of all their stages are copied.
+    pub async fn forget_tasks(&self) -> Result<(), Error> {
+        let fetched = {
+            let mut state = self.state();
+            state.results.clear();
+            state.task_leases.clear();
+            std::mem::take(&mut state.fetched)
+        };
+        self.jobs.content.repo().pins().hand_over(fetched).await.map_err(|error| Error::Content(error.into()))
+    }
+
+    /// For a foreground job, which has no checkpoints; never returns.
+    pub async fn lease_regularly(&self) {
+        let mut folders = Vec::new();
+        loop {
+            tokio::time::sleep(COPY_INTERVAL).await;
+            let mut entries = Vec::new();
+            for (cid, result) in &mut self.state().results {
+                if !std::mem::replace(&mut result.is_leased, true) {
+                    entries.push(DirEntry { name: cid.to_string().into(), cid: *cid, tsize: result.bytes });
+                }
+            }
+            if entries.is_empty() {
+                continue;
+            }
+
+            let leasing = async {
+                let (folder, hold) = self.jobs.write_held(store_paths(&self.jobs, entries).boxed()).await?;
+                folders.push(hold);
+                Lease::new(&self.jobs, &self.owner, folder).await
+            };
+            match leasing.await {
+                Ok(lease) => self.state().task_leases.push(lease),
+                Err(error) => tracing::warn!(%error, "the results of a job's tasks stay on their workers only"),
+            }
+        }
+    }
+}
+
+impl Jobs {
+    /// The same jobs for content that the cluster keeps: a folder that is listed as the user's own would keep this
+    /// member's copies of its entries after their pin is removed.
+    pub(super) fn for_cluster(&self) -> Jobs {
+        Jobs { content: self.content.for_purpose(Purpose::Job), ..self.clone() }
+    }
+
+    /// Whether `bytes` are at most half of the free space, if need be after reclaiming.
+    pub(super) async fn has_space_for(&self, bytes: u64) -> bool {
+        let blocks = self.content.repo().blocks();
+        let Some(capacity) = blocks.capacity() else { return true };
+
+        let needed = bytes.saturating_mul(2);
+        if needed > blocks.free_bytes() && needed <= capacity {
+            blocks.request_space(needed).await;
+        }
+        needed <= blocks.free_bytes()
+    }
+
+    /// Whether an input is in a spread pin. If so, frees space first: what is left here of its upload cannot be reclaimed
+    /// while the job holds it.
+    pub(super) async fn prepare_for_spread(&self, inputs: &[Cid]) -> bool {
+        for input in inputs {
+            if self.content.with_timeout(CHECK_TIMEOUT).is_in_spread_pin(*input).boxed().await {
+                self.has_space_for(self.content.repo().blocks().capacity().unwrap_or(0) / 4).await;
+                return true;
+            }
+        }
+        false
+    }
+}
