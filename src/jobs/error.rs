@@ -27,7 +27,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    pub(super) fn refused(kind: Kind, message: impl Into<String>) -> Self {
+    pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> Self {
         ClusterError::Refused { kind, message: message.into() }.into()
     }
 }

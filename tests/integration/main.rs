@@ -57,5 +57,6 @@ mod stalls;
 mod steering;
 mod swarm;
 mod syncs;
+mod through;
 mod tiers;
 mod user_files;

@@ -98,6 +98,9 @@ impl BlockSource {
 
         // Only the first block itself can tell that it is the root of a large pin.
         let is_first = !member.has_fetched.load(Relaxed) && matches!(place, Ok(None));
+        if is_first && *cid != self.root && self.may_pass() && !self.is_passing() {
+            self.decide_by_root(member).await?;
+        }
         let is_undecided = is_first && self.may_pass() && !self.is_passing() && Codec::from(cid.codec()) != Codec::Raw;
         let is_held_back = is_undecided || self.is_passing();
         if !is_held_back {
@@ -140,6 +143,19 @@ impl BlockSource {
         }
         self.list_root().await;
         Ok(bytes)
+    }
+
+    /// For a reader that begins below its root, with CIDs that it may have from another node.
+    async fn decide_by_root(&self, member: &MemberState) -> Result<(), ContentError> {
+        if let Some(bytes) = self.blocks.at_hand(&self.root) {
+            self.passes_by_block(&self.root, &bytes).await;
+        } else if !self.blocks.has(&self.root).await?
+            && let Some(placements) = member.routing.placements()
+            && placements.get(self.root).await.is_some_and(|placement| !placement.parts.is_empty())
+        {
+            member.is_passing.store(true, Relaxed);
+        }
+        Ok(())
     }
 
     /// Decides by a block that may be the root of a large pin; returns whether blocks pass through.
