@@ -16,6 +16,7 @@ mod car;
 mod car_tests;
 mod cid_set;
 mod compat;
+mod complete;
 mod copier;
 mod dag_walk;
 mod dagnode;
@@ -124,6 +125,7 @@ pub struct Content {
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
     purpose: Purpose,
+    complete: Arc<complete::CompleteRoots>,
     lineage: Arc<lineage::Lineage>,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
@@ -146,6 +148,7 @@ impl Content {
             throttle: None,
             syncs: true,
             purpose: Purpose::User,
+            complete: Arc::default(),
             lineage: Arc::default(),
             files,
             collection_lock,

@@ -280,13 +280,7 @@ impl Content {
 
     /// As [`Content::holds`], but does not trust a pin: blocks may have been lost since.
     pub(crate) async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
-        let mut walk = self.stored_blocks(*cid).storing_cached();
-        while let Some(block) = walk.next().await? {
-            if block.size.is_none() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(self.count_if_complete(cid).await?.is_some())
     }
 
     /// Pages of pins from the store; the next page is read while the caller handles this one.

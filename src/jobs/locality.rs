@@ -33,9 +33,9 @@ impl Locality {
         let mut numbers = HashMap::new();
         for entry in entries.iter() {
             let place = jobs.content.place_of(&entry.cid).await;
-            locality.is_spread |= place.as_ref().is_some_and(|place| place.whole_bytes.is_none());
+            let root = place.filter(|place| place.whole_bytes.is_none()).map(|place| place.root);
+            locality.is_spread |= root.is_some();
 
-            let root = place.map(|place| place.root);
             let number = *numbers.entry(root).or_insert(locality.roots.len());
             if number == locality.roots.len() {
                 locality.roots.push(root);
@@ -84,7 +84,7 @@ impl Locality {
         aligned
     }
 
-    /// The part or pin with most of a chunk's bytes.
+    /// The part with most of a chunk's bytes.
     pub fn near(&self, input: &Input, chunk: Range<usize>) -> Option<Cid> {
         let mut bytes = BTreeMap::<usize, u64>::new();
         for (part, entry) in self.parts.get(chunk.clone())?.iter().zip(input.entries().get(chunk)?) {

@@ -335,7 +335,7 @@ impl DataPlane for TaskRunner {
     fn holds(&self, cid: Cid) -> BoxFuture<'static, bool> {
         let content = self.content.clone();
         Box::pin(async move {
-            content.holds(&cid).await.unwrap_or_else(|error| {
+            content.held_lately(&cid).await.unwrap_or_else(|error| {
                 tracing::warn!(%cid, %error, "cannot check whether a task's input is stored");
                 false
             })
