@@ -37,6 +37,7 @@ mod hostile_tests;
 mod ignore_rules;
 mod lineage;
 mod links;
+pub(crate) mod local;
 mod ls;
 mod many_files;
 pub mod mfs;
@@ -54,6 +55,7 @@ mod refs;
 pub mod repo_transfer;
 mod size;
 mod stat;
+mod supplied;
 pub mod tar;
 #[cfg(test)]
 mod tests;
