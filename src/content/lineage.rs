@@ -11,7 +11,7 @@ use std::{
 
 use super::Content;
 use crate::{
-    base::{Cid, Codec, PeerId},
+    base::{Cid, Codec, PeerId, heavy},
     dag::{self, pb},
     routing::placement::{PlacedPart, Placement, Placements},
 };
@@ -213,15 +213,18 @@ impl Content {
         self.lineage.origin_of(cid)?.place(self.placements()?).await.ok()?
     }
 
-    /// Whether a root is spread, or is known to be in a spread pin. Reads its block.
+    /// Whether a root is spread, or is known to be in a spread pin.
     pub(crate) async fn is_in_spread_pin(&self, root: Cid) -> bool {
         let Some(placements) = self.placements() else { return false };
         if self.place_of(&root).await.is_some_and(|place| place.whole_bytes.is_none()) {
             return true;
         }
 
-        let Ok(block) = self.block_reader(root).get(&root).await else { return false };
-        let Some(node) = self.lineage.note(&root, &block, true) else { return false };
-        matches!(node.place(placements).await, Ok(Some(Place { whole_bytes: None, .. })))
+        let block = self.repo.blocks().at_hand(&root);
+        heavy::step(block.as_ref().map_or(0, |block| dag::decoding_cost(&root, block))).await;
+        if block.is_some_and(|block| self.lineage.note(&root, &block, true).is_none()) {
+            return false;
+        }
+        placements.get(root).await.is_some_and(|placement| placement.pin.is_some() || !placement.parts.is_empty())
     }
 }

@@ -266,7 +266,7 @@ impl Jobs {
     /// while the job holds it.
     pub(super) async fn prepare_for_spread(&self, inputs: &[Cid]) -> bool {
         for input in inputs {
-            if self.content.with_timeout(CHECK_TIMEOUT).is_in_spread_pin(*input).boxed().await {
+            if self.content.is_in_spread_pin(*input).boxed().await {
                 self.has_space_for(self.content.repo().blocks().capacity().unwrap_or(0) / 4).await;
                 return true;
             }

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use super::{Node, NodeError, Online, bootstrap};
 use crate::{
     base::{Cid, PeerId, Tasks},
-    cluster::{Cluster, ClusterError},
+    cluster::Cluster,
     config::{Config, ConfigError, Retrieval},
     deny::{DenyList, Unreadable},
     names::{Names, RecordRouter},
@@ -79,11 +79,7 @@ impl Locator for ClusterLocator {
 
     fn locate(&self, cid: Cid) -> BoxFuture<'_, Option<Placement>> {
         Box::pin(async move {
-            let location = match self.0.locate(cid).await {
-                Err(ClusterError::Outdated { .. }) => return Some(Placement::default()),
-                location => location.ok()?,
-            };
-
+            let location = self.0.locate(cid).await.ok()?;
             let parts = location.parts.into_iter().map(|located| PlacedPart {
                 root: located.part.root,
                 links: located.part.first..located.part.first.saturating_add(located.part.count),
