@@ -16,6 +16,7 @@ mod car;
 mod car_tests;
 mod cid_set;
 mod compat;
+mod complete;
 mod copier;
 mod dag_walk;
 mod dagnode;
@@ -35,7 +36,9 @@ mod holds;
 #[cfg(test)]
 mod hostile_tests;
 mod ignore_rules;
+mod lineage;
 mod links;
+pub(crate) mod local;
 mod ls;
 mod many_files;
 pub mod mfs;
@@ -53,6 +56,7 @@ mod refs;
 pub mod repo_transfer;
 mod size;
 mod stat;
+mod supplied;
 pub mod tar;
 #[cfg(test)]
 mod tests;
@@ -130,6 +134,8 @@ pub struct Content {
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
     purpose: Purpose,
+    complete: Arc<complete::CompleteRoots>,
+    lineage: Arc<lineage::Lineage>,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
@@ -151,6 +157,8 @@ impl Content {
             throttle: None,
             syncs: true,
             purpose: Purpose::User,
+            complete: Arc::default(),
+            lineage: Arc::default(),
             files,
             collection_lock,
             sweep_lock,
@@ -207,6 +215,7 @@ impl Content {
     }
 
     fn source(&self, root: Cid) -> block_source::BlockSource {
+        let member = |routing| block_source::MemberState::new(routing, &self.lineage, self.purpose);
         block_source::BlockSource::new(
             self.repo.blocks().clone(),
             self.exchange.clone(),
@@ -215,6 +224,7 @@ impl Content {
             self.request.clone(),
         )
         .with_throttle(self.throttle.clone())
+        .on_member(self.routing.as_ref().and_then(member))
         .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
     }
 

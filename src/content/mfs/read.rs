@@ -72,7 +72,7 @@ fn kind_of(kind: DataType) -> EntryKind {
 impl Content {
     /// Describes a node; `local` also measures the stored part of its DAG.
     pub async fn stat_node(&self, cid: &Cid, local: bool) -> Result<FilesStat, ContentError> {
-        let source = self.source(*cid);
+        let source = self.source(*cid).reading();
         let bytes = source.get(cid).await?;
         let node = FsNode::decode(cid, &bytes)?;
         let mut attributes = node.attributes();

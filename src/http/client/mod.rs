@@ -10,6 +10,7 @@ mod entries;
 mod error;
 mod files;
 mod form;
+pub(crate) mod incremental;
 #[cfg(not(fuzzing))]
 mod jobs;
 mod kubo;

@@ -37,6 +37,7 @@ pub(crate) mod task_batches;
 mod task_scopes;
 pub mod tasks;
 pub(crate) mod tier;
+pub(crate) mod uploads;
 pub(crate) mod usage;
 pub mod waits;
 pub(crate) mod why;

@@ -140,7 +140,7 @@ impl Stage<'_> {
 
     /// Stores and caches the result that a joined chunk would have had alone.
     async fn store_result(&self, part: &Part, outputs: Vec<DirEntry>) -> Result<Step, Error> {
-        let jobs = self.run.jobs;
+        let jobs = self.run.holds.active_remote().map_or(self.run.jobs, |remote| &remote.jobs);
         let (result, hold) = jobs.write_held(store_paths(jobs, outputs).boxed()).await?;
         self.run.holds.insert(result, hold);
 
@@ -165,7 +165,7 @@ impl Stage<'_> {
         let mut found = HashMap::new();
         let mut folders = vec![(Vec::new(), result?)];
         while let Some((prefix, folder)) = folders.pop() {
-            for link in self.run.jobs.content.directory_links(folder).boxed().await.ok()? {
+            for link in self.run.data().content.directory_links(folder).boxed().await.ok()? {
                 let mut name = [&prefix[..], &link.name[..]].concat();
                 if entries.iter().any(|entry| entry.name == name) {
                     found.insert(name.clone(), DirEntry { name, ..link });
