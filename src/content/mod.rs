@@ -16,10 +16,12 @@ mod car;
 mod car_tests;
 mod cid_set;
 mod compat;
+mod complete;
 mod copier;
 mod dag_walk;
 mod dagnode;
 mod directory;
+mod entries;
 mod entry_sorter;
 mod error;
 mod estimate;
@@ -34,6 +36,7 @@ mod holds;
 #[cfg(test)]
 mod hostile_tests;
 mod ignore_rules;
+mod lineage;
 mod links;
 pub(crate) mod local;
 mod ls;
@@ -76,9 +79,13 @@ pub use car::{CarImport, ExportOptions, ImportStats};
 pub(crate) use cid_set::CidSet;
 pub(crate) use copier::{Copier, CopyFailure};
 pub use dagnode::{DagStat, DagStats, Resolved};
+pub(crate) use entries::{Selection, TreeEntry};
 pub use error::ContentError;
 pub(crate) use estimate::Counted;
+pub(crate) use extract::{FileObserver, extract_tar_observed};
 pub use extract::{extract, extract_tar};
+#[cfg(not(fuzzing))]
+pub(crate) use extract::{set_attributes, timestamps};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
 pub(crate) use gc::PinnedBlocks;
 pub use ignore_rules::IgnoreRules;
@@ -96,6 +103,8 @@ pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;
 pub(crate) use throttle::Throttle;
+#[cfg(not(fuzzing))]
+pub(crate) use tree::MAX_DEPTH;
 pub use tree::TreeAdder;
 pub use verify::{Repair, VerifyEvent};
 
@@ -125,6 +134,8 @@ pub struct Content {
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
     purpose: Purpose,
+    complete: Arc<complete::CompleteRoots>,
+    lineage: Arc<lineage::Lineage>,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
@@ -146,6 +157,8 @@ impl Content {
             throttle: None,
             syncs: true,
             purpose: Purpose::User,
+            complete: Arc::default(),
+            lineage: Arc::default(),
             files,
             collection_lock,
             sweep_lock,
@@ -202,6 +215,7 @@ impl Content {
     }
 
     fn source(&self, root: Cid) -> block_source::BlockSource {
+        let member = |routing| block_source::MemberState::new(routing, &self.lineage, self.purpose);
         block_source::BlockSource::new(
             self.repo.blocks().clone(),
             self.exchange.clone(),
@@ -210,6 +224,7 @@ impl Content {
             self.request.clone(),
         )
         .with_throttle(self.throttle.clone())
+        .on_member(self.routing.as_ref().and_then(member))
         .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
     }
 

@@ -55,7 +55,7 @@ impl PinProgress {
         self.counts.1.load(Ordering::Relaxed)
     }
 
-    fn count(&self, bytes: u64) {
+    pub(super) fn count(&self, bytes: u64) {
         self.counts.0.fetch_add(1, Ordering::Relaxed);
         self.counts.1.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -280,13 +280,7 @@ impl Content {
 
     /// As [`Content::holds`], but does not trust a pin: blocks may have been lost since.
     pub(crate) async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
-        let mut walk = self.stored_blocks(*cid).storing_cached();
-        while let Some(block) = walk.next().await? {
-            if block.size.is_none() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        Ok(self.count_if_complete(cid).await?.is_some())
     }
 
     /// Pages of pins from the store; the next page is read while the caller handles this one.

@@ -5,6 +5,7 @@
 //! with [`cert`].
 
 pub mod alerts;
+pub(crate) mod batch;
 pub(crate) mod bundle;
 pub mod cert;
 pub mod clocks;
@@ -15,6 +16,7 @@ pub mod id;
 pub mod member;
 pub mod needs;
 pub mod pin;
+pub(crate) mod progress;
 pub mod receipt;
 pub(crate) mod refusal;
 pub mod reports;

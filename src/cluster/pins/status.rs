@@ -27,6 +27,7 @@ use crate::cluster::settings;
 use crate::cluster::state::{
     PinId,
     group::{Copies, Group},
+    subgroup::Subgroup,
 };
 
 /// How many holders are asked at once, and the timeout after which a holder's report has to do.
@@ -45,8 +46,8 @@ struct Holder {
     report: Option<Arc<ReplicaReport>>,
 }
 
-fn holders_of(tracker: &PinTracker, group: Group) -> Result<Vec<Holder>, ClusterError> {
-    let (holders, mut out) = (tracker.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
+fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterError> {
+    let (holders, mut out) = (tracker.progress.groups.borrow().holders_of(id).to_vec(), Vec::new());
     for (node, since) in holders {
         let member = tracker.raft.state().member(node).map_err(storage)?;
         let Some(member) = member.filter(|member| member.state != MemberState::Removed) else { continue };
@@ -78,26 +79,26 @@ fn by_reports(holders: &[Holder], of_cluster: Copies, id: &PinId, pin: &PinRecor
 /// Where the copies of one record of a pin are, by the reports alone.
 pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    Ok(by_reports(&holders_of(tracker, Group::of(id))?, copies, id, pin))
+    Ok(by_reports(&holders_of(tracker, id)?, copies, id, pin))
 }
 
 /// Reads the copies of many roots, by the reports alone.
-pub(super) struct Reports<'a> {
+pub(super) struct RootCopies<'a> {
     tracker: &'a PinTracker,
     settings: Copies,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> RootCopies<'a> {
     pub fn new(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
         let (settings, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-        Ok(Reports { tracker, settings })
+        Ok(RootCopies { tracker, settings })
     }
 
     /// The copies of all records of a root. One without a record has none.
     pub fn status(&self, root: Cid) -> Result<PinStatus, ClusterError> {
         let mut newest: Option<PinStatus> = None;
         for (id, pin) in self.tracker.raft.state().records_of(&root).map_err(storage)?.iter().rev() {
-            let status = by_reports(&holders_of(self.tracker, Group::of(id))?, self.settings, id, pin);
+            let status = by_reports(&holders_of(self.tracker, id)?, self.settings, id, pin);
             match &mut newest {
                 Some(newest) => add_former_copies(newest, status),
                 None => newest = Some(status),
@@ -106,14 +107,23 @@ impl<'a> Reports<'a> {
         Ok(newest.unwrap_or(PinStatus { cid: root, time_ms: 0, min: 1, target: 1, replicas: Vec::new() }))
     }
 
-    /// Whether every holder of a root has said that it has no copy.
+    /// Whether every holder of a root has said that it has no copy, and no other member may have one from before.
     pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
         for (id, _) in self.tracker.raft.state().records_of(&root).map_err(storage)? {
+            let has_orphans = |node| match self.tracker.progress.reported(node, boot_ms()) {
+                Some(report) => report.orphans.contains(&Group::of(&id)),
+                None => true,
+            };
+            let members = self.tracker.raft.state().members().map_err(storage)?;
+            if members.iter().any(|member| member.state != MemberState::Lost && has_orphans(member.node)) {
+                return Ok(false);
+            }
+
             let lacks = |report: &ReplicaReport| {
                 report.missing.contains(&id)
                     || report.failed.iter().any(|(pin, reason)| *pin == id && !reason.ends_with(KEEPS_REST))
             };
-            let holders = holders_of(self.tracker, Group::of(&id))?;
+            let holders = holders_of(self.tracker, &id)?;
             if holders.is_empty() || !holders.iter().all(|holder| holder.report.as_deref().is_some_and(lacks)) {
                 return Ok(false);
             }
@@ -200,9 +210,10 @@ pub(super) async fn of_records(
         if former.pop().is_some_and(|(newest, _)| newest != id) {
             continue;
         }
-        let holders = match groups.entry(Group::of(&id)) {
+        let subgroup = tracker.progress.groups.borrow().subgroup_of(&id);
+        let holders = match groups.entry(subgroup) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(holders_of(tracker, Group::of(&id))?),
+            Entry::Vacant(new) => new.insert(holders_of(tracker, &id)?),
         };
         let mut status = by_reports(holders, copies, &id, &pin);
         for (id, former) in &former {
@@ -265,15 +276,16 @@ pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
 }
 
 /// The groups with fewer complete holders than their target. With `leaving`: those of its groups that would be without it.
-pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Group>, ClusterError> {
+pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Subgroup>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let members = tracker.raft.state().members().map_err(storage)?.into_iter();
     let present: Vec<NodeId> = members.filter(|member| !is_away(tracker, member)).map(|member| member.node).collect();
-    let (complete, groups) = (tracker.progress.complete(boot_ms()), tracker.progress.groups.borrow());
-    let is_short = |group: &Group| {
+    let complete = tracker.progress.complete(boot_ms());
+    let groups = &complete.groups;
+    let is_short = |subgroup: &Subgroup| {
         let counts = |node: &&NodeId| Some(**node) != leaving && present.binary_search(node).is_ok();
-        leaving.is_none_or(|node| groups.holders(*group).contains(&node))
-            && complete.of(*group).iter().filter(counts).count() < group.pool.copies(copies).target
+        leaving.is_none_or(|node| groups.holders(*subgroup).contains(&node))
+            && complete.of(*subgroup).iter().filter(counts).count() < subgroup.group.pool.copies(copies).target
     };
     Ok(groups.all().filter(is_short).collect())
 }
@@ -283,7 +295,7 @@ pub(super) fn groups_for(
     tracker: &PinTracker,
     state: Option<PinState>,
     leaving: Option<NodeId>,
-) -> Result<Vec<Group>, ClusterError> {
+) -> Result<Vec<Subgroup>, ClusterError> {
     if matches!(state, Some(PinState::UnderReplicated | PinState::Unavailable)) {
         let short = short_groups(tracker, leaving)?;
 
@@ -293,13 +305,13 @@ pub(super) fn groups_for(
             return Ok(short);
         }
     }
-    Ok(tracker.progress.groups.borrow().all().collect())
+    Ok(tracker.progress.groups.borrow().whole().map(Subgroup::whole).collect())
 }
 
 /// A page of the records in these groups, and its end if more may follow.
 pub(super) fn page(
     tracker: &PinTracker,
-    groups: &[Group],
+    groups: &[Subgroup],
     after: Option<PinId>,
 ) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
     let (mut ranges, mut rows) = (Vec::from_iter(groups.iter().map(|group| group.bounds())), Vec::new());

@@ -28,7 +28,7 @@ use super::{
     privacy::{self, RosterFeed},
     raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
     settings::{feed::ValueFeed, members, privacy::adopt_founders},
-    state::{Command, FIRST_EPOCH, FOUNDER},
+    state::{Command, FIRST_EPOCH, FOUNDER, PinId},
     tasks::{
         Submitter, TaskServer, Worker, intake,
         leader::{self, LeaderMsg},
@@ -65,8 +65,20 @@ impl Services {
             let (members, (progress, task_changes, task_ends, alerts)) =
                 (Arc::new(Members::new(link(), raft())), Default::default());
             let pins = Arc::new(PinTracker { link: link(), raft: raft(), members: members.clone(), progress });
-            let tasks =
-                TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
+            let groups = pins.progress.groups();
+            let placed_on = Arc::new(move |pin: &PinId| {
+                Vec::from_iter(groups.borrow().holders_of(pin).iter().map(|(node, _)| *node))
+            });
+            let tasks = TaskServer {
+                link: link(),
+                raft: raft(),
+                data: data(),
+                members,
+                placed_on,
+                leader_task,
+                task_changes,
+                task_ends,
+            };
             Arc::new(Monitor {
                 outsiders: Default::default(),
                 tiers: Default::default(),
@@ -80,13 +92,13 @@ impl Services {
             })
         });
         let server = master.as_ref().map(|master| master.tasks.clone());
-        let (logged, replicas, receipts, specs, stopping, tasks_returned) = Default::default();
+        let (logged, replicas, stopping, tasks_returned) = Default::default();
         let services = Arc::new(Services {
             link: link(),
             roster: Arc::new(RosterFeed::new(link())),
             values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
             replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
-            submitter: Arc::new(Submitter { link: link(), receipts, specs, server: server.clone() }),
+            submitter: Arc::new(Submitter::new(link(), server.clone())),
             worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
             master,
             leaving: AtomicBool::new(false),
@@ -134,6 +146,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     tasks.spawn("cluster connections", connections::dial_masters(link.clone()));
     tasks.spawn("clock comparison", clock::compare(link.clone()));
     tasks.spawn("roster", privacy::follower::run(roster.clone()));
+    submitter.start();
     tasks.spawn("task specs", intake::specs(submitter.clone()));
     tasks.spawn("task receipts", intake::receipts(submitter.clone()));
     if let Some((master, asked)) = master.as_ref().zip(asked) {
@@ -142,7 +155,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("roster server", privacy::server::run(roster.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
-        tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
+        tasks.spawn("placement of pins", pins::groups::follower::follow_log(master.pins.clone()));
         tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
         tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(master.tasks.clone()));
