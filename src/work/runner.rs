@@ -39,7 +39,7 @@ use crate::{
         CONCURRENT_PINS, Content, ContentError, Copier, CopyFailure, Counted, PinProgress, PrefetchBudget, Purpose,
         Throttle,
     },
-    dag::pb::PbNode,
+    dag::{parts::Part, pb::PbNode},
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
 
@@ -241,7 +241,7 @@ impl TaskRunner {
             let _until_stored = content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
-                if repo.blocks().disk_cache().is_some() {
+                if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
                     // The result may link to blocks that the handler has only read.
                     Box::pin(content.fetch(cid)).await?;
                 }
@@ -335,7 +335,7 @@ impl DataPlane for TaskRunner {
     fn holds(&self, cid: Cid) -> BoxFuture<'static, bool> {
         let content = self.content.clone();
         Box::pin(async move {
-            content.holds(&cid).await.unwrap_or_else(|error| {
+            content.held_lately(&cid).await.unwrap_or_else(|error| {
                 tracing::warn!(%cid, %error, "cannot check whether a task's input is stored");
                 false
             })
@@ -480,6 +480,20 @@ impl DataPlane for TaskRunner {
         Box::pin(async move {
             let _held = content.hold(cid).await.ok()?;
             content.size_above(cid, limit, Counted::All).await.ok()?
+        })
+    }
+
+    fn cut(&self, node: Cid, part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.cut(node, part_bytes).await.map_err(|error| error.to_string()) })
+    }
+
+    fn build_manifest(&self, node: Cid, part: Part) -> BoxFuture<'static, ()> {
+        let content = self.content.clone();
+        Box::pin(async move {
+            if let Err(error) = content.build_manifest(node, part).await {
+                tracing::debug!(%node, %error, "the manifest of a part cannot be built");
+            }
         })
     }
 

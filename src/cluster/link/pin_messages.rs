@@ -68,13 +68,6 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ReplicaReport {
-    /// The version of a group of which the member has every pin.
-    pub(crate) fn complete_version(&self, group: Group) -> Option<u64> {
-        let mut open = self.missing.iter().chain(self.failed.iter().map(|(pin, _)| pin));
-        let is_open = self.unlisted_until(group).is_some() || open.any(|pin| Group::of(pin) == group);
-        self.groups.iter().find(|held| held.group == group && !is_open).map(|held| held.version)
-    }
-
     /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
     /// are listed.
     pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
@@ -129,7 +122,7 @@ pub struct PinStatus {
     pub min: u32,
     /// The target of copies.
     pub target: u32,
-    /// The members that hold it or are to hold it.
+    /// The members that hold it or are to hold it. For a pin that is kept in parts, those of its weakest part.
     pub replicas: Vec<ReplicaStatus>,
 }
 
@@ -138,6 +131,23 @@ impl PinStatus {
     pub(crate) fn can_replace(&self) -> bool {
         let reachable = self.replicas.iter().filter(|replica| replica.state != "away").count();
         self.complete() >= reachable.min(self.target as usize).max(self.min as usize)
+    }
+
+    /// A cluster may have fewer members than the target.
+    pub(crate) fn has_all_copies(&self) -> bool {
+        // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
+        let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
+        let possible = if is_placed { self.replicas.len() } else { usize::MAX };
+        self.complete() >= possible.min(self.target as usize).max(1)
+    }
+
+    pub(crate) fn is_being_copied(&self) -> bool {
+        self.replicas.iter().any(|copy| match copy.state.as_str() {
+            "pinned" | "failed" => false,
+            // A holder that is away with a reason has yet to report to a new leader.
+            "away" => copy.reason.is_some(),
+            _ => true,
+        })
     }
 
     /// The members that have a complete copy and can be reached.
@@ -210,6 +220,8 @@ pub enum CopiesRequest {
     Stored(Vec<Cid>),
     /// To a holder: the states of its copies, each with the version of the group that it must have read.
     States(Vec<(PinId, u64)>),
+    /// To the leader: which of these pins exist, and are not complete on their holders.
+    Needed(Vec<PinId>),
     /// To the leader, which answers `Done`: the caller's S3 tier fails.
     TierProblem(String),
     /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
@@ -223,6 +235,7 @@ pub enum CopiesRequest {
 #[doc(hidden)]
 pub enum CopiesResponse {
     Stored(Vec<bool>),
+    Needed(Vec<PinId>),
     /// States and reasons, as in [`ReplicaStatus`].
     States(Vec<(String, Option<String>)>),
     /// Each pin with its number of complete copies.

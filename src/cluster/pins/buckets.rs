@@ -47,6 +47,10 @@ impl MemberBuckets {
         !self.current().is_empty()
     }
 
+    pub fn has_tier(&self, member: &PeerId) -> bool {
+        lock(&self.0).get(member).is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
+    }
+
     /// The buckets that several members have, each with these members.
     pub fn shared(&self) -> BTreeMap<String, Vec<PeerId>> {
         let mut members: BTreeMap<String, Vec<PeerId>> = BTreeMap::new();
@@ -88,6 +92,11 @@ pub(super) async fn of_own_copy(member: &Replicator, root: Cid) -> Result<Vec<St
 
 /// Leaves out the holders that do not answer in time, or run an earlier release.
 pub(super) async fn of_copies(tracker: &PinTracker, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
+    // No holder can tell for all parts.
+    if !matches!(tracker.raft.state().catalog().spread(&root), Ok(None)) {
+        return BTreeMap::new();
+    }
+
     let members = BTreeSet::from_iter(holders).into_iter().filter(|peer| tracker.raft.state().is_member(peer));
     let requests = members.map(|peer| (peer, HoldsRequest::OwnBuckets(root))).collect();
 

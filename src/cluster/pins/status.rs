@@ -8,11 +8,18 @@ use std::{
 
 use futures::{StreamExt, stream};
 
-use super::{PinTracker, replicator::FEW, server::is_away};
+use super::{
+    PinTracker,
+    parts::survey::{parts_in_place_of, survey},
+    replicator::FEW,
+    server::is_away,
+};
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    pin_messages::{CopiesRequest, CopiesResponse, PAGE, PinState, PinStatus, ReplicaReport, ReplicaStatus},
+    pin_messages::{
+        CopiesRequest, CopiesResponse, KEEPS_REST, PAGE, PinState, PinStatus, ReplicaReport, ReplicaStatus,
+    },
 };
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, MemberState, PinRecord, storage};
@@ -20,6 +27,7 @@ use crate::cluster::settings;
 use crate::cluster::state::{
     PinId,
     group::{Copies, Group},
+    subgroup::Subgroup,
 };
 
 /// How many holders are asked at once, and the timeout after which a holder's report has to do.
@@ -38,8 +46,8 @@ struct Holder {
     report: Option<Arc<ReplicaReport>>,
 }
 
-fn holders_of(tracker: &PinTracker, group: Group) -> Result<Vec<Holder>, ClusterError> {
-    let (holders, mut out) = (tracker.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
+fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterError> {
+    let (holders, mut out) = (tracker.progress.groups.borrow().holders_of(id).to_vec(), Vec::new());
     for (node, since) in holders {
         let member = tracker.raft.state().member(node).map_err(storage)?;
         let Some(member) = member.filter(|member| member.state != MemberState::Removed) else { continue };
@@ -71,7 +79,57 @@ fn by_reports(holders: &[Holder], of_cluster: Copies, id: &PinId, pin: &PinRecor
 /// Where the copies of one record of a pin are, by the reports alone.
 pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    Ok(by_reports(&holders_of(tracker, Group::of(id))?, copies, id, pin))
+    Ok(by_reports(&holders_of(tracker, id)?, copies, id, pin))
+}
+
+/// Reads the copies of many roots, by the reports alone.
+pub(super) struct RootCopies<'a> {
+    tracker: &'a PinTracker,
+    settings: Copies,
+}
+
+impl<'a> RootCopies<'a> {
+    pub fn new(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
+        let (settings, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
+        Ok(RootCopies { tracker, settings })
+    }
+
+    /// The copies of all records of a root. One without a record has none.
+    pub fn status(&self, root: Cid) -> Result<PinStatus, ClusterError> {
+        let mut newest: Option<PinStatus> = None;
+        for (id, pin) in self.tracker.raft.state().records_of(&root).map_err(storage)?.iter().rev() {
+            let status = by_reports(&holders_of(self.tracker, id)?, self.settings, id, pin);
+            match &mut newest {
+                Some(newest) => add_former_copies(newest, status),
+                None => newest = Some(status),
+            }
+        }
+        Ok(newest.unwrap_or(PinStatus { cid: root, time_ms: 0, min: 1, target: 1, replicas: Vec::new() }))
+    }
+
+    /// Whether every holder of a root has said that it has no copy, and no other member may have one from before.
+    pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
+        for (id, _) in self.tracker.raft.state().records_of(&root).map_err(storage)? {
+            let has_orphans = |node| match self.tracker.progress.reported(node, boot_ms()) {
+                Some(report) => report.orphans.contains(&Group::of(&id)),
+                None => true,
+            };
+            let members = self.tracker.raft.state().members().map_err(storage)?;
+            if members.iter().any(|member| member.state != MemberState::Lost && has_orphans(member.node)) {
+                return Ok(false);
+            }
+
+            let lacks = |report: &ReplicaReport| {
+                report.missing.contains(&id)
+                    || report.failed.iter().any(|(pin, reason)| *pin == id && !reason.ends_with(KEEPS_REST))
+            };
+            let holders = holders_of(self.tracker, &id)?;
+            if holders.is_empty() || !holders.iter().all(|holder| holder.report.as_deref().is_some_and(lacks)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
 }
 
 /// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
@@ -85,8 +143,58 @@ pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u6
     (if !read || unlisted || report.missing.binary_search(id).is_ok() { "copying" } else { "pinned" }, None)
 }
 
-/// The status of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+/// The status of up to [`PAGE`] pins as users see it: a spread one has the copies of its weakest part.
 pub(super) async fn statuses(
+    tracker: &PinTracker,
+    rows: Vec<Row>,
+) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
+    let mut found = of_records(tracker, rows).await?;
+    let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+
+    for (pin, status) in &mut found {
+        if has_spreads && pin.task.is_none() {
+            Box::pin(survey(tracker, status)).await?;
+        }
+    }
+    Ok(found)
+}
+
+/// The status of those of these records that members copy: whole pins, and parts.
+pub(super) async fn of_copied(
+    tracker: &PinTracker,
+    rows: Vec<Row>,
+) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
+    let mut copied = Vec::new();
+    for (pin, status) in of_records(tracker, rows).await? {
+        if pin.task.is_some() || parts_in_place_of(tracker, &status)?.is_none() {
+            copied.push((pin, status));
+        }
+    }
+    Ok(copied)
+}
+
+/// For messages: the root itself if it is a pin, or else a pin that it is a part of.
+pub(super) fn pin_with(tracker: &PinTracker, root: Cid) -> Result<Cid, ClusterError> {
+    let mut pins = tracker.raft.state().catalog().pins_with(&root).map_err(storage)?;
+    Ok(pins.take(&root).or(pins.pop_first()).unwrap_or(root))
+}
+
+/// Leaves out the results of tasks, and the parts of spread pins.
+pub(super) fn only_pins(tracker: &PinTracker, rows: Vec<Row>) -> Result<Vec<Row>, ClusterError> {
+    let catalog = tracker.raft.state().catalog();
+    let has_spreads = catalog.has_spreads().map_err(storage)?;
+
+    let mut pins = Vec::new();
+    for (id, pin) in rows {
+        if pin.task.is_none() && !(has_spreads && catalog.is_only_a_part(&pin.cid).map_err(storage)?) {
+            pins.push((id, pin));
+        }
+    }
+    Ok(pins)
+}
+
+/// The own copies of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+pub(super) async fn of_records(
     tracker: &PinTracker,
     rows: Vec<Row>,
 ) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
@@ -102,9 +210,10 @@ pub(super) async fn statuses(
         if former.pop().is_some_and(|(newest, _)| newest != id) {
             continue;
         }
-        let holders = match groups.entry(Group::of(&id)) {
+        let subgroup = tracker.progress.groups.borrow().subgroup_of(&id);
+        let holders = match groups.entry(subgroup) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(holders_of(tracker, Group::of(&id))?),
+            Entry::Vacant(new) => new.insert(holders_of(tracker, &id)?),
         };
         let mut status = by_reports(holders, copies, &id, &pin);
         for (id, former) in &former {
@@ -167,15 +276,16 @@ pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
 }
 
 /// The groups with fewer complete holders than their target. With `leaving`: those of its groups that would be without it.
-pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Group>, ClusterError> {
+pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Subgroup>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let members = tracker.raft.state().members().map_err(storage)?.into_iter();
     let present: Vec<NodeId> = members.filter(|member| !is_away(tracker, member)).map(|member| member.node).collect();
-    let (complete, groups) = (tracker.progress.complete(boot_ms()), tracker.progress.groups.borrow());
-    let is_short = |group: &Group| {
+    let complete = tracker.progress.complete(boot_ms());
+    let groups = &complete.groups;
+    let is_short = |subgroup: &Subgroup| {
         let counts = |node: &&NodeId| Some(**node) != leaving && present.binary_search(node).is_ok();
-        leaving.is_none_or(|node| groups.holders(*group).contains(&node))
-            && complete.of(*group).iter().filter(counts).count() < group.pool.copies(copies).target
+        leaving.is_none_or(|node| groups.holders(*subgroup).contains(&node))
+            && complete.of(*subgroup).iter().filter(counts).count() < subgroup.group.pool.copies(copies).target
     };
     Ok(groups.all().filter(is_short).collect())
 }
@@ -185,17 +295,23 @@ pub(super) fn groups_for(
     tracker: &PinTracker,
     state: Option<PinState>,
     leaving: Option<NodeId>,
-) -> Result<Vec<Group>, ClusterError> {
-    match state {
-        Some(PinState::UnderReplicated | PinState::Unavailable) => short_groups(tracker, leaving),
-        _ => Ok(tracker.progress.groups.borrow().all().collect()),
+) -> Result<Vec<Subgroup>, ClusterError> {
+    if matches!(state, Some(PinState::UnderReplicated | PinState::Unavailable)) {
+        let short = short_groups(tracker, leaving)?;
+
+        // A spread pin is not in the groups of its parts.
+        let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+        if short.is_empty() || leaving.is_some() || !has_spreads {
+            return Ok(short);
+        }
     }
+    Ok(tracker.progress.groups.borrow().whole().map(Subgroup::whole).collect())
 }
 
 /// A page of the records in these groups, and its end if more may follow.
 pub(super) fn page(
     tracker: &PinTracker,
-    groups: &[Group],
+    groups: &[Subgroup],
     after: Option<PinId>,
 ) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
     let (mut ranges, mut rows) = (Vec::from_iter(groups.iter().map(|group| group.bounds())), Vec::new());

@@ -28,7 +28,7 @@ use super::{
     privacy::{self, RosterFeed},
     raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
     settings::{feed::ValueFeed, members, privacy::adopt_founders},
-    state::{Command, FIRST_EPOCH, FOUNDER},
+    state::{Command, FIRST_EPOCH, FOUNDER, PinId},
     tasks::{
         Submitter, TaskServer, Worker, intake,
         leader::{self, LeaderMsg},
@@ -65,8 +65,20 @@ impl Services {
             let (members, (progress, task_changes, task_ends, alerts)) =
                 (Arc::new(Members::new(link(), raft())), Default::default());
             let pins = Arc::new(PinTracker { link: link(), raft: raft(), members: members.clone(), progress });
-            let tasks =
-                TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
+            let groups = pins.progress.groups();
+            let placed_on = Arc::new(move |pin: &PinId| {
+                Vec::from_iter(groups.borrow().holders_of(pin).iter().map(|(node, _)| *node))
+            });
+            let tasks = TaskServer {
+                link: link(),
+                raft: raft(),
+                data: data(),
+                members,
+                placed_on,
+                leader_task,
+                task_changes,
+                task_ends,
+            };
             Arc::new(Monitor {
                 outsiders: Default::default(),
                 tiers: Default::default(),
@@ -143,7 +155,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("roster server", privacy::server::run(roster.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
-        tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
+        tasks.spawn("placement of pins", pins::groups::follower::follow_log(master.pins.clone()));
         tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
         tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(master.tasks.clone()));
@@ -191,7 +203,8 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
             }
             let evicting = async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
             let listing = privacy::leader::run(&roster, &master.raft);
-            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), evicting, listing);
+            let placing = futures::future::join(master.pins.lead(), master.pins.tend_parts());
+            tokio::join!(biased; master.members.lead(), placing, master.watch_alerts(), evicting, listing);
         };
         alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
         *master.members.heard() = Default::default();

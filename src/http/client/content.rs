@@ -19,6 +19,9 @@ use crate::{
     http::model::{AddEvent, BlockReply, NodeStatReply},
 };
 
+/// Gets the event of each file and folder.
+type OnAdded<'a> = Option<&'a mut (dyn FnMut(&AddEvent) + Send + Sync)>;
+
 /// Options of `add`. `None` means the node's default, which is Kubo's unless configured otherwise.
 #[derive(Clone, Debug)]
 pub struct AddOptions {
@@ -104,9 +107,8 @@ impl Default for AddOptions {
 }
 
 impl AddOptions {
-    fn request(&self) -> ApiRequest {
-        let mut request =
-            ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false).with("roots-only", true);
+    pub(super) fn request(&self) -> ApiRequest {
+        let mut request = ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false);
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -180,7 +182,7 @@ impl Client {
         let groups: Vec<&[PathBuf]> = if options.wrap { vec![paths] } else { paths.chunks(1).collect() };
         let (mut out, mut before) = (Vec::new(), 0);
         for paths in groups {
-            let added = self.add_form(paths, options, |bytes| progress(before + bytes)).await?;
+            let added = self.add_form(paths, options, None, |bytes| progress(before + bytes)).await?;
             before += added.size;
             out.push(added);
         }
@@ -194,17 +196,17 @@ impl Client {
         options: &AddOptions,
         progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
-        self.add_form(&[path.to_owned()], options, progress).await
+        self.add_form(&[path.to_owned()], options, None, progress).await
     }
 
     /// Adds bytes as one file named [`AddOptions::stdin_name`].
     pub async fn add_bytes(&self, data: &[u8], options: &AddOptions) -> Result<Added, ClientError> {
         let name = options.stdin_name.clone().unwrap_or_default();
         let (boundary, body) = upload::single(&name, data);
-        let mut request = options.request();
+        let mut request = options.request().with("roots-only", true);
         request.body = Body::from(body);
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
-        let cid = last_root(self.send(request).await?).await?;
+        let cid = last_root(self.send(request).await?, None).await?;
         Ok(Added { cid, name, size: data.len() as u64, files: 1 })
     }
 
@@ -214,18 +216,19 @@ impl Client {
         crate::base::spawn_blocking(move || upload::total(&paths, &options)).await.ok()?
     }
 
-    async fn add_form(
+    pub(crate) async fn add_form(
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
+        on_added: OnAdded<'_>,
         mut progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
         let Upload { body, boundary, mut counted, failure, name } = upload::start(paths, options)?;
         let name = if options.wrap { String::new() } else { name };
-        let mut request = options.request();
+        let mut request = options.request().with("roots-only", on_added.is_none());
         request.body = body;
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
-        let sending = async { last_root(self.send_unbounded(request).await?).await };
+        let sending = async { last_root(self.send_unbounded(request).await?, on_added).await };
         tokio::pin!(sending);
         let mut watching = true;
         let outcome = loop {
@@ -288,6 +291,16 @@ impl Client {
     /// Writes a file or directory to `out` with its stored modes and times; when `out` is a directory, a file goes into
     /// it. Never writes outside it.
     pub async fn get(&self, path: &str, out: &Path, progress: impl FnMut(u64) + Send) -> Result<Written, ClientError> {
+        self.get_observed(path, out, progress, None).await
+    }
+
+    pub(crate) async fn get_observed(
+        &self,
+        path: &str,
+        out: &Path,
+        progress: impl FnMut(u64) + Send,
+        observer: Option<content::FileObserver>,
+    ) -> Result<Written, ClientError> {
         let reply =
             self.send(ApiRequest::post("/api/v0/get").arg(path).with("archive", true).with("recorded", true)).await?;
         // Keeps the original connection error, which the tar reader would only wrap.
@@ -309,7 +322,7 @@ impl Client {
             }
         });
         let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or(path);
-        let written = content::extract_tar(pieces, out, PathBuf::from(name)).await;
+        let written = content::extract_tar_observed(pieces, out, PathBuf::from(name), observer).await;
         match failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
             Some(error) => Err(error),
             None => Ok(written?),
@@ -332,10 +345,13 @@ impl Client {
 }
 
 /// The last root in the response to `add`.
-async fn last_root(reply: Reply) -> Result<String, ClientError> {
+async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, ClientError> {
     let mut lines = reply.lines();
     let mut root = None;
     while let Some(event) = lines.next::<AddEvent>().await? {
+        if let Some(on_added) = &mut on_added {
+            on_added(&event);
+        }
         if event.hash.is_some() {
             root = event.hash;
         }
