@@ -5,6 +5,7 @@
 //! when it was refused, only the holds of that attempt are released.
 
 mod catalog;
+mod copies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +21,7 @@ use futures::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use self::copies::copies;
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
     base::{Cid, Codec, PeerId, alongside, time},
@@ -35,10 +37,7 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{
-        CONCURRENT_PINS, Content, ContentError, Copier, CopyFailure, Counted, PinProgress, PrefetchBudget, Purpose,
-        Throttle,
-    },
+    content::{CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle},
     dag::{parts::Part, pb::PbNode},
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
@@ -259,23 +258,6 @@ impl TaskRunner {
     /// What a task fetches is reclaimed, unless it runs for this node's own user.
     fn content_for(&self, spec: &TaskSpec) -> Content {
         self.content.for_purpose(if spec.cluster == NO_CLUSTER { Purpose::User } else { Purpose::Cluster })
-    }
-
-    /// Makes this member's copy of a cluster pin.
-    async fn copy(&self, owner: Owner, root: Cid, quota: BoxFuture<'static, u64>) -> Result<(), CopyFailure> {
-        let pins = self.content.repo().pins();
-        let mut damage = self.content.repo().blocks().watch_damage();
-        let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
-
-        pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
-        pins.unlist_copy(root).map_err(ContentError::from)?;
-        self.content.announce_later(&root).await;
-
-        // The audit after a loss leaves out the copies that are being made.
-        while damage.borrow_and_update().has_changed() {
-            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
-        }
-        Ok(())
     }
 
     /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
@@ -589,19 +571,5 @@ impl DataPlane for TaskRunner {
     fn damaged(&self) -> BoxFuture<'static, ()> {
         let blocks = self.content.repo().blocks().clone();
         Box::pin(async move { blocks.found_damage().await })
-    }
-}
-
-/// The owners that start with `prefix`, each with the CID that it holds.
-async fn copies(content: &Content, prefix: String) -> Vec<(String, Cid)> {
-    let pins = content.repo().pins().clone();
-    match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
-        Ok(Ok(holds)) => holds,
-        Ok(Err(error)) => {
-            tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
-            Vec::new()
-        }
-        // The node is stopping.
-        Err(_) => Vec::new(),
     }
 }

@@ -17,7 +17,7 @@ use crate::cluster::state::{
 use crate::cluster::{Cluster, ClusterError};
 use crate::dag::parts::Part;
 
-pub(crate) use crate::cluster::link::part_messages::{LocatedPart, Location, PartLimits, PartsSummary};
+pub(crate) use crate::cluster::link::part_messages::{Location, PartLimits, PartsSummary};
 
 /// Readers have other ways to find content, so they do not wait long for a leader.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ pub(super) const PRUNE_LEVEL: u32 = 4;
 /// From this level on there are typed tables and [`Command::Write`].
 pub(crate) const ROWS_LEVEL: u32 = 5;
 /// From this level on the spec of a new task has a row of its own.
-pub(super) const SPLIT_LEVEL: u32 = 6;
+pub(super) const SPEC_ROW_LEVEL: u32 = 6;
 /// The level from which every master keeps outsiders out when the settings say so.
 pub(crate) const PRIVACY_LEVEL: u32 = 6;
 /// From this level on placement groups split, and are placed by the members' loads.

@@ -1,6 +1,6 @@
 //! Sans-IO: how a task lies in the table [`TASKS`].
 //!
-//! From [`SPLIT_LEVEL`](super::level::SPLIT_LEVEL) on, a new task has two rows: its progress under its id, and its spec,
+//! From [`SPEC_ROW_LEVEL`](super::level::SPEC_ROW_LEVEL) on, a new task has two rows: its progress under its id, and its spec,
 //! which is written once, under the next key. An older task keeps its single row until it is deleted.
 
 use serde_bytes::{ByteArray, Bytes};

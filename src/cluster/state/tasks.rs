@@ -16,7 +16,7 @@ use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
-    level::{FAILURES_LEVEL, PRUNE_LEVEL, SPLIT_LEVEL},
+    level::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
     pruning::prune_key,
     reader::{get, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
@@ -165,7 +165,7 @@ impl EntryContext<'_, '_> {
         self.meta.live_tasks += 1;
         self.meta.tasks += 1;
 
-        let is_split = self.level >= SPLIT_LEVEL;
+        let is_split = self.level >= SPEC_ROW_LEVEL;
         if is_split {
             self.view.put(TASKS, spec_key(task), encode_spec(spec));
         }

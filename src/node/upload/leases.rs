@@ -74,6 +74,12 @@ impl<'a> Leases<'a> {
         }
         Box::pin(self.cluster.hold_spread(self.entry(node), self.pool, parts)).await?;
 
+        // If a holder has cut the node first, its parts are copied from these.
+        let logged = Box::pin(self.cluster.locate(node)).await?.parts;
+        if !logged.iter().map(|located| &located.part.root).eq(&roots) {
+            return Ok(());
+        }
+
         for root in &roots {
             self.needed.entry(*root).and_modify(|count| *count -= 1);
         }

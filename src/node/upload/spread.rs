@@ -95,6 +95,8 @@ impl Streamer<'_> {
         }
 
         if waits_for_copies {
+            // The root too, as a holder may have cut it into other parts meanwhile.
+            self.window.push(cid, 0);
             self.filler.supplier.while_waiting(self.window.drain()).await?;
         }
 

@@ -1,0 +1,49 @@
+//! The runner's copies of the cluster's pins.
+
+use futures::future::ready;
+
+use super::TaskRunner;
+use crate::{
+    base::Cid,
+    cluster::BoxFuture,
+    content::{Content, ContentError, CopyFailure, PinProgress},
+    store::pins::Owner,
+};
+
+impl TaskRunner {
+    /// Makes this member's copy of a cluster pin.
+    pub(super) async fn copy(
+        &self,
+        owner: Owner,
+        root: Cid,
+        quota: BoxFuture<'static, u64>,
+    ) -> Result<(), CopyFailure> {
+        let pins = self.content.repo().pins();
+        let mut damage = self.content.repo().blocks().watch_damage();
+        let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
+
+        pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
+        pins.unlist_copy(root).map_err(ContentError::from)?;
+        self.content.announce_later(&root).await;
+
+        // The audit after a loss leaves out the copies that are being made.
+        while damage.borrow_and_update().has_changed() {
+            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The owners that start with `prefix`, each with the CID that it holds.
+pub(super) async fn copies(content: &Content, prefix: String) -> Vec<(String, Cid)> {
+    let pins = content.repo().pins().clone();
+    match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
+        Ok(Ok(holds)) => holds,
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
+            Vec::new()
+        }
+        // The node is stopping.
+        Err(_) => Vec::new(),
+    }
+}
