@@ -3,10 +3,15 @@
 #[path = "../../benches/tools/fleet/mod.rs"]
 mod fleet;
 
-use std::{sync::Arc, thread, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fleet::{Fleet, Options};
-use ipfs_kit::base::{Block, Cid, Codec, Hash, random};
+use futures::{StreamExt, stream};
+use ipfs_kit::{
+    Client,
+    base::{Block, Cid, Codec, Hash, random},
+    http::model::TaskRequest,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -214,12 +219,19 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
     let mut cluster = Cluster::start(3, 2);
     let workers = Workers::join(&cluster.masters[0], SIMULATED, Options::default());
     workers.fleet.is_paused.send_replace(true);
-    let tasks: Vec<String> = thread::scope(|scope| {
-        let node = &cluster.masters[0];
-        let one = move |_| submit(node, "simulated", Some(new_cid()), json!({}));
-        let clients = [(); CLIENTS].map(|()| scope.spawn(move || Vec::from_iter((0..TASKS / CLIENTS).map(one))));
-        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    let client = Client::connect(&cluster.masters[0].api).unwrap();
+    let submissions = stream::iter(0..TASKS).map(async |_| {
+        let input = Some(new_cid().to_string());
+        let task = TaskRequest {
+            kind: "simulated".into(),
+            input,
+            params: [].into(),
+            direct: true,
+            timeout_ms: Some(3_600_000),
+        };
+        client.task_submit(&task).await.unwrap().id
     });
+    let tasks: Vec<String> = workers.runtime.block_on(submissions.buffered(CLIENTS).collect());
     let last = submit(&cluster.masters[0], "simulated", None, json!({ "ipfs-kit.needs": "gpu" }));
     eventually("full workers", || (workers.fleet.counts().attempts >= 2 * SIMULATED).then_some(()));
 

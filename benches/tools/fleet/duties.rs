@@ -1,6 +1,6 @@
 //! What a real worker costs the leader beside its session: topics, the roster, pins, settings and calls.
 
-use futures::{AsyncWriteExt, StreamExt, future::join_all};
+use futures::{AsyncWriteExt, future::join_all};
 use ipfs_kit::{
     base::{Cid, PeerId, frame},
     cluster::{
@@ -15,7 +15,6 @@ use ipfs_kit::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_PAUSE, Worker, lock};
 
@@ -49,15 +48,21 @@ enum MasterRequest {
 
 impl Worker {
     pub(super) async fn do_duties(&self, net: &Net) {
-        let calls = ReceiverStream::new(net.streams().accept(CALLS, Class::Control, 16));
         tokio::join!(
-            calls.for_each(|call| async move { drop(self.answer(call.stream).await) }),
+            self.answer_calls(net),
             self.call(net, RpcRequest::Hello { addrs: Vec::new(), storage_id: self.storage_id }),
             self.subscribe(net),
             self.keep_roster(net),
             self.poll_pins(net),
             self.poll_settings(net),
         );
+    }
+
+    async fn answer_calls(&self, net: &Net) {
+        let mut calls = net.streams().accept(CALLS, Class::Control, 16);
+        while let Some(call) = calls.recv().await {
+            let _ = self.answer(call.stream).await;
+        }
     }
 
     async fn answer(&self, mut stream: Stream) -> Result<(), Fail> {
