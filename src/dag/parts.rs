@@ -44,10 +44,6 @@ pub fn is_manifest(cid: &Cid) -> bool {
     cid.codec() == Codec::DagPb.code() && cid.hash().code() == SHA3_256
 }
 
-pub fn is_manifest_node(node: &PbNode) -> bool {
-    node.data.as_deref() == Some(MANIFEST_DATA)
-}
-
 /// The CID by which a hold keeps a block without what it links to. Blocks are stored by their hashes.
 pub fn block_alone(node: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *node.hash())
