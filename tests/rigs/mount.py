@@ -124,18 +124,20 @@ def tree(node: Node) -> None:
 
 
 def parquet(node: Node) -> None:
-    """Through an API with a token, whose node fetches from another."""
+    """Through an API with a token, whose node is smaller than the content and fetches it from another."""
     rows = "SELECT range AS n, range % 3 AS part, md5(range::text) AS text FROM range(300000)"
     duckdb.sql(f"COPY ({rows}) TO 'table' (FORMAT parquet, PARTITION_BY part, ROW_GROUP_SIZE 20000)")
+    Path("table/large").write_bytes(DATA)
     cid = node.kit("add", "-r", "--cid-version", "1", "table")["cid"]
 
-    remote = Node(5010, IPFS_KIT_API_AUTH="required")
+    remote = Node(5010, IPFS_KIT_API_AUTH="required", IPFS_KIT_STORAGE_MAX="8MiB")
     remote.kit("connect", f"/ip4/127.0.0.1/tcp/{node.port + 1}/p2p/{node.kit('id')['id']}")
     Path("token").write_text(run(*remote.command, "auth", "create", "reader", "--scope", "read"))
 
     query = "SELECT part, count(*), sum(n), max(text) FROM '{}/*/*.parquet' GROUP BY part ORDER BY part"
     with node.mount(cid, "--api-url", "127.0.0.1:5010", "--api-token-file", "token"):
         found = duckdb.sql(query.format(MOUNT)).fetchall()
+        run("diff", "-r", "table", MOUNT)
     assert len(found) == 3 and found == duckdb.sql(query.format("table")).fetchall()
     remote.stop(signal.SIGKILL)
 
@@ -167,7 +169,7 @@ def missing(node: Node) -> None:
     chunks = run(*node.command, "refs", f"{cid}/holed").split()
     node.kit("block", "rm", chunks[3], node.kit("resolve", f"{cid}/lost")["path"].split("/")[-1])
 
-    # Readers that wait delay no other. Only signals that end a program interrupt them.
+    # Readers that wait delay no other. A signal ends them.
     with node.mount(cid, "--timeout", "1h"):
         for name, how in [("holed", signal.SIGKILL), ("lost", signal.SIGKILL), ("lost", signal.SIGTERM)]:
             reader = subprocess.Popen(["cat", MOUNT / name], stdout=subprocess.DEVNULL)

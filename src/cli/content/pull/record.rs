@@ -17,7 +17,10 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     base::time,
-    cli::{Failure, upload::failure},
+    cli::{
+        Failure,
+        upload::{cache_folder, failure},
+    },
     dag::unixfs::Attributes,
     http::rest::entries::{EntryReply, EntryType},
 };
@@ -103,13 +106,12 @@ impl Stamp {
 impl Record {
     /// An empty record of an existing folder.
     pub fn new(folder: &Path) -> Result<Record, Failure> {
-        let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-        let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
-        let cache = cache.ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
+        let cache =
+            cache_folder("pulls").ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
 
         let folder = folder.canonicalize().map_err(|error| failure(folder, error))?;
         let name = HEXLOWER.encode(&Sha256::digest(folder.as_os_str().as_bytes()));
-        Ok(Record { file: cache.join("ipfs_kit/pulls").join(name), folder, items: Items::new(), pending: Items::new() })
+        Ok(Record { file: cache.join(name), folder, items: Items::new(), pending: Items::new() })
     }
 
     /// A damaged record counts as none, with which an update replaces and removes nothing.
