@@ -32,6 +32,8 @@ PINS = 1_000
 CLIENTS = 8
 BACKLOG_CLIENTS = 32
 SLOTS = 2
+# An idle worker exchanges 2.8 messages a second, some of them in bursts.
+IDLE_MESSAGES = 3.5
 COLUMNS = {
     "idle": "idle: % of a core",
     "memory": "memory, MiB",
@@ -159,6 +161,11 @@ class Fleet:
         print(command, file=self.tool.stdin, flush=True)
         return dict(json.loads(self.tool.stdout.readline()))
 
+    def is_idle(self) -> bool:
+        before = self.ask()
+        time.sleep(2)
+        return self.ask()["messages"] - before["messages"] <= 2 * IDLE_MESSAGES * before["workers"]
+
 
 def real(cluster: Cluster, count: int) -> Figures:
     for _ in range(count):
@@ -196,17 +203,24 @@ def simulated(cluster: Cluster, count: int) -> Figures:
     fleet.ask(f"grow {count}")
     wait_until(lambda: fleet.ask()["open"] == count, WINDOW)
     cluster.pin()
+    wait_until(fleet.is_idle, 20 + WINDOW)
 
     before = fleet.ask()
     figures = cluster.measure_idle()
     figures["messages"] = (fleet.ask()["messages"] - before["messages"]) / WINDOW
 
-    figures |= cluster.measure_tasks(figures["idle"])
+    # Work that may end at any time must not be subtracted from that for tasks.
+    idle = figures["idle"]
+    if figures["messages"] > IDLE_MESSAGES * count:
+        print(f"{count} workers: pins were still moving, so the figures for tasks include all of the leader's CPU", file=sys.stderr)
+        idle = 0
+
+    figures |= cluster.measure_tasks(idle)
     counts = fleet.ask()
     figures["queries"] = counts["queries"] / max(1, counts["attempts"])
     figures["local"] = counts["local"] / max(1, counts["attempts"]) * 100
 
-    figures |= backlog(cluster, fleet, count, figures["idle"])
+    figures |= backlog(cluster, fleet, count, idle)
     wait_until(lambda: fleet.ask()["open"] == count, WINDOW)
     after = fleet.ask()
     print(f"{count} workers: {before['lost']} sessions were lost while they joined and got their pins", file=sys.stderr)
