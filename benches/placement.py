@@ -14,12 +14,11 @@ import hashlib
 import os
 import random
 import resource
-import subprocess
 import sys
 import time
 
 from cluster import Node, cid, post
-from leader import TOOLS, Cluster, cpu_seconds, row, total
+from leader import Cluster, Fleet, cpu_seconds, row, total
 from scale import memory
 
 PARTS_PER_OWNER = 256
@@ -32,15 +31,6 @@ def parts_of(terabytes: float) -> dict[str, int]:
     """Sizes by CID; the mean is 256 MiB."""
     sizes = random.Random(1)
     return {cid(n): int(sizes.triangular(128, 512, 128) * 2**20) for n in range(int(terabytes * 1e12 / 2**28))}
-
-
-def start_workers(cluster: Cluster, count: int) -> None:
-    command = [TOOLS, "workers", cluster.leader.address, cluster.token]
-    tool = cluster.running.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
-    cluster.running.callback(tool.kill)
-    assert tool.stdin and tool.stdout
-    print(count, file=tool.stdin, flush=True)
-    assert tool.stdout.readline(), "the workers have not joined"
 
 
 def pin(master: Node, cids: list[str]) -> None:
@@ -92,7 +82,7 @@ def main() -> None:
     with contextlib.ExitStack() as running:
         cluster = Cluster(running)
         master = cluster.leader
-        start_workers(cluster, workers)
+        Fleet(cluster).ask(f"grow {workers}")
         row("memory before the pins, MiB", memory(master) >> 20)
 
         began = time.monotonic()
