@@ -143,8 +143,8 @@ impl Planner {
 
         let narrowest = conditions.narrowest();
         let is_coarse = |held: &Held| held.subgroup.width() > narrowest && held.pins >= MIN_PINS_TO_SPLIT;
-        let is_splitting = conditions.mode == Mode::Split
-            && for_each(&|pool, held| (is_coarse(held) && !pool.is_moving(held)).then_some(Change::Split));
+        let is_splitting =
+            conditions.mode == Mode::Split && for_each(&|pool, held| is_coarse(held).then(|| pool.split(held)));
 
         // Moving coarse subgroups would overshoot.
         if conditions.mode >= Mode::Balance && !is_splitting {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Conditions, Held, Mode, Reported, Room, loads::Loads};
+use super::{Change, Conditions, Held, Mode, Reported, Room, loads::Loads};
 use crate::base::NodeId;
 use crate::cluster::pins::placement::{Copies, Fitness, next_holders_by, next_holders_with};
 use crate::cluster::state::subgroup::Subgroup;
@@ -70,8 +70,12 @@ impl<'a> PoolPlan<'a> {
         }
     }
 
-    pub fn is_moving(&self, held: &Held) -> bool {
-        self.donors.contains_key(&held.subgroup)
+    /// Both halves continue a running move.
+    pub fn split(&mut self, held: &Held) -> Change {
+        if let Some(donor) = self.donors.get(&held.subgroup).copied() {
+            self.donors.extend(held.subgroup.halves().into_iter().flatten().map(|half| (half, donor)));
+        }
+        Change::Split
     }
 
     /// Adds the holders that a subgroup lacks, or drops one that it can spare.

@@ -244,3 +244,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_group_splits_while_its_move_waits_for_a_silent_holder() {
+    let mut world = World::new(8, GROUPS);
+    world.pin(1, 6_000, MIB);
+    let total = world.settle();
+
+    world.conditions.mode = Mode::Balance;
+    world.conditions.members.insert(NodeId(8), Fitness::Fit);
+    assert!(world.turn());
+
+    world.conditions.mode = Mode::Split;
+    world.conditions.members.insert(NodeId(0), Fitness::Away);
+    let copied = world.settle();
+    assert_eq!(world.holders.len(), 2 * GROUPS);
+
+    world.conditions.members.insert(NodeId(0), Fitness::Fit);
+    assert!(copied + world.settle() < total / 8, "the moves have begun again");
+}
