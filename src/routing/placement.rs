@@ -9,8 +9,9 @@ use std::{
 
 use futures::future::BoxFuture;
 use lru::LruCache;
+use tokio::sync::watch;
 
-use crate::base::{Cid, PeerId, time};
+use crate::base::{Cid, PeerId, Tasks, time};
 
 const MAX_ANSWERS: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not 0");
 /// How long an answer is used: the root may be pinned or spread at any time.
@@ -47,19 +48,27 @@ pub(crate) struct PlacedPart {
     pub is_spread: bool,
 }
 
-/// Locked during a call, which concurrent readers so share.
-type Answer = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Placement>)>>>;
+#[derive(Default)]
+struct Answer {
+    placement: Option<Arc<Placement>>,
+    fresh_until: Option<Instant>,
+    is_asked: bool,
+}
 
+/// Cheap to clone.
+#[derive(Clone)]
 pub(crate) struct Placements {
     /// Weak, as the cluster uses routing.
     locator: Weak<dyn Locator>,
-    answers: Mutex<LruCache<Cid, Answer>>,
-    last_failure: Mutex<Option<Instant>>,
+    answers: Arc<Mutex<LruCache<Cid, watch::Sender<Answer>>>>,
+    last_failure: Arc<Mutex<Option<Instant>>>,
+    tasks: Tasks,
 }
 
 impl Placements {
-    pub(super) fn new(locator: Weak<dyn Locator>) -> Self {
-        Placements { locator, answers: Mutex::new(LruCache::sparse(MAX_ANSWERS)), last_failure: Mutex::default() }
+    pub(super) fn new(locator: Weak<dyn Locator>, tasks: Tasks) -> Self {
+        let answers = Arc::new(Mutex::new(LruCache::sparse(MAX_ANSWERS)));
+        Placements { locator, answers, last_failure: Arc::default(), tasks }
     }
 
     pub(super) fn is_member(&self) -> bool {
@@ -68,19 +77,36 @@ impl Placements {
 
     /// For a reader, which waits for it. While the cluster does not answer, this is an older answer or `None`.
     pub(crate) async fn get(&self, cid: Cid) -> Option<Arc<Placement>> {
-        let answer = lock(&self.answers).get_or_insert(cid, Answer::default).clone();
-        let mut answer = answer.lock().await;
-
+        let answer = lock(&self.answers).get_or_insert(cid, || watch::Sender::new(Answer::default())).clone();
         let is_paused = lock(&self.last_failure).is_some_and(|at| at.elapsed() < FAILURE_PAUSE);
-        let is_fresh = answer.as_ref().is_some_and(|(until, _)| time::now() < *until);
-        if !is_paused
-            && !is_fresh
-            && let Some(placement) = self.ask(cid).await
-        {
-            let lifetime = if placement.parts.is_empty() { LIFETIME } else { PARTS_LIFETIME };
-            *answer = Some((time::now() + lifetime, Arc::new(placement)));
+        let is_due = answer.send_if_modified(|answer| {
+            !is_paused && answer.fresh_until < Some(time::now()) && !std::mem::replace(&mut answer.is_asked, true)
+        });
+
+        // Readers share the call. It has a task of its own, because a reader that is ahead is not polled.
+        if is_due {
+            self.tasks.spawn("locate", self.clone().refresh(cid, answer.clone()));
         }
-        answer.as_ref().map(|(_, placement)| placement.clone())
+        let mut changes = answer.subscribe();
+        while changes.borrow_and_update().is_asked {
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = self.tasks.stopped() => break,
+            }
+        }
+        answer.borrow().placement.clone()
+    }
+
+    async fn refresh(self, cid: Cid, answer: watch::Sender<Answer>) {
+        let placement = self.ask(cid).await;
+        answer.send_modify(|answer| {
+            answer.is_asked = false;
+            if let Some(placement) = placement {
+                let lifetime = if placement.parts.is_empty() { LIFETIME } else { PARTS_LIFETIME };
+                answer.fresh_until = Some(time::now() + lifetime);
+                answer.placement = Some(Arc::new(placement));
+            }
+        });
     }
 
     /// Asks the cluster now.
@@ -94,4 +120,34 @@ impl Placements {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    struct Slow;
+
+    impl Locator for Slow {
+        fn is_member(&self) -> bool {
+            true
+        }
+
+        fn locate(&self, _: Cid) -> BoxFuture<'_, Option<Placement>> {
+            tokio::task::yield_now().map(|()| Some(Placement::default())).boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_is_not_polled_holds_up_no_other() {
+        let locator: Arc<dyn Locator> = Arc::new(Slow);
+        let placements = Placements::new(Arc::downgrade(&locator), Tasks::new());
+        let mut parked = placements.get(Cid::default()).boxed();
+        assert!((&mut parked).now_or_never().is_none());
+
+        let other = tokio::time::timeout(FAILURE_PAUSE, placements.get(Cid::default())).await;
+        assert!(Arc::ptr_eq(&other.unwrap().unwrap(), &parked.await.unwrap()));
+    }
 }

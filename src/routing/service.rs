@@ -182,7 +182,7 @@ impl Routing {
 
     /// Lets searches and readers ask a cluster, until the service stops.
     pub(crate) fn set_locator(&self, locator: Arc<dyn Locator>) {
-        self.inner.placements.get_or_init(|| Placements::new(Arc::downgrade(&locator)));
+        self.inner.placements.get_or_init(|| Placements::new(Arc::downgrade(&locator), self.inner.tasks.clone()));
         self.inner.tasks.spawn("locator", async move {
             let _owned = locator;
             std::future::pending::<()>().await;
