@@ -5,6 +5,7 @@
 //! when it was refused, only the holds of that attempt are released.
 
 mod catalog;
+mod copies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +21,7 @@ use futures::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use self::copies::copies;
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
     base::{Cid, Codec, PeerId, alongside, time},
@@ -35,11 +37,8 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{
-        CONCURRENT_PINS, Content, ContentError, Copier, CopyFailure, Counted, PinProgress, PrefetchBudget, Purpose,
-        Throttle,
-    },
-    dag::pb::PbNode,
+    content::{CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle},
+    dag::{parts::Part, pb::PbNode},
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
 
@@ -241,7 +240,7 @@ impl TaskRunner {
             let _until_stored = content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
-                if repo.blocks().disk_cache().is_some() {
+                if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
                     // The result may link to blocks that the handler has only read.
                     Box::pin(content.fetch(cid)).await?;
                 }
@@ -259,23 +258,6 @@ impl TaskRunner {
     /// What a task fetches is reclaimed, unless it runs for this node's own user.
     fn content_for(&self, spec: &TaskSpec) -> Content {
         self.content.for_purpose(if spec.cluster == NO_CLUSTER { Purpose::User } else { Purpose::Cluster })
-    }
-
-    /// Makes this member's copy of a cluster pin.
-    async fn copy(&self, owner: Owner, root: Cid, quota: BoxFuture<'static, u64>) -> Result<(), CopyFailure> {
-        let pins = self.content.repo().pins();
-        let mut damage = self.content.repo().blocks().watch_damage();
-        let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
-
-        pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
-        pins.unlist_copy(root).map_err(ContentError::from)?;
-        self.content.announce_later(&root).await;
-
-        // The audit after a loss leaves out the copies that are being made.
-        while damage.borrow_and_update().has_changed() {
-            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
-        }
-        Ok(())
     }
 
     /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
@@ -335,7 +317,7 @@ impl DataPlane for TaskRunner {
     fn holds(&self, cid: Cid) -> BoxFuture<'static, bool> {
         let content = self.content.clone();
         Box::pin(async move {
-            content.holds(&cid).await.unwrap_or_else(|error| {
+            content.held_lately(&cid).await.unwrap_or_else(|error| {
                 tracing::warn!(%cid, %error, "cannot check whether a task's input is stored");
                 false
             })
@@ -483,6 +465,20 @@ impl DataPlane for TaskRunner {
         })
     }
 
+    fn cut(&self, node: Cid, part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.cut(node, part_bytes).await.map_err(|error| error.to_string()) })
+    }
+
+    fn build_manifest(&self, node: Cid, part: Part) -> BoxFuture<'static, ()> {
+        let content = self.content.clone();
+        Box::pin(async move {
+            if let Err(error) = content.build_manifest(node, part).await {
+                tracing::debug!(%node, %error, "the manifest of a part cannot be built");
+            }
+        })
+    }
+
     fn is_leftover(&self, cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
         let content = self.content.clone();
         let is_unfinished = self.copier.is_unfinished(&cid);
@@ -575,19 +571,5 @@ impl DataPlane for TaskRunner {
     fn damaged(&self) -> BoxFuture<'static, ()> {
         let blocks = self.content.repo().blocks().clone();
         Box::pin(async move { blocks.found_damage().await })
-    }
-}
-
-/// The owners that start with `prefix`, each with the CID that it holds.
-async fn copies(content: &Content, prefix: String) -> Vec<(String, Cid)> {
-    let pins = content.repo().pins().clone();
-    match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
-        Ok(Ok(holds)) => holds,
-        Ok(Err(error)) => {
-            tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
-            Vec::new()
-        }
-        // The node is stopping.
-        Err(_) => Vec::new(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 pub mod auto_role;
+pub(crate) mod batches;
 pub mod catalog;
 pub mod changes;
 mod copies;
@@ -12,6 +13,7 @@ pub mod holds;
 pub mod job_leader;
 mod leave;
 mod members;
+pub mod parts;
 mod pins;
 mod privacy;
 mod probes;

@@ -99,7 +99,8 @@ impl<'a> RollCall<'a> {
             return stored;
         }
 
-        for answer in self.ask(&roots).await {
+        let blocks: Vec<Cid> = roots.iter().map(|root| self.tracker.telling_block(*root)).collect();
+        for answer in self.ask(&blocks).await {
             match answer {
                 Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) => {
                     stored.extend(roots.iter().zip(has).filter(|(_, has)| *has).map(|(root, _)| *root));

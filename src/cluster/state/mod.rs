@@ -26,6 +26,7 @@ pub mod settings;
 pub(crate) mod subgroup;
 pub mod tables;
 mod task_cache;
+mod task_rows;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -5,9 +5,12 @@
 
 mod content;
 mod dag;
+#[cfg(not(fuzzing))]
+mod entries;
 mod error;
 mod files;
 mod form;
+pub(crate) mod incremental;
 #[cfg(not(fuzzing))]
 mod jobs;
 mod kubo;

@@ -13,6 +13,8 @@ mod remote;
 mod rollout;
 mod service;
 mod space;
+mod spread;
+mod streaming;
 mod unfinished;
 
 use std::{io::Write, path::Path};
