@@ -32,7 +32,7 @@ def move(node: Node, direction: str, root: str) -> int:
 
 def any_copy(checks: Checks) -> tuple[Node, str]:
     """A member and a root that it holds. Not a job's result: workers keep its blocks for two hours, then without a second copy."""
-    holds = [hold for hold in list(checks.model.holds) if hold.content.full_blocks()]
+    holds = checks.model.whole_folders()
     expect(holds, "nothing is held")
     hold = random.choice(holds)
 

@@ -1,6 +1,6 @@
 """Compares the cluster with the model.
 
-1. Everything acknowledged reads back byte for byte, from the members said to hold it.
+1. Everything acknowledged reads back byte for byte, from the members said to hold it. Each block of a spread pin has its copies.
 2. The health is not ok for long while that is untrue.
 3. After everything is removed, the disks are nearly empty again and the buckets have no packs, without a garbage collection.
 """
@@ -10,13 +10,16 @@ import functools
 import time
 from typing import Any
 
+from .blocks import holders_by_block, holders_of_rarest
 from .harness import COPIES, DISK_BYTES, MASTERS, Cluster, Failed, Node, NotYet, expect, history, require, until
 from .model import Hold, Model
 
 # Seconds for which a status may lag behind the truth. The cluster needs three to notice a silent member.
 MAX_LAG = 30
-NEARLY_EMPTY_BYTES = DISK_BYTES // 32
+NEARLY_EMPTY_BYTES = DISK_BYTES // 64
 BYTES_PER_TASK = 1024
+# Of the spread pin: the two nodes that are cut, and the block that other folders have too.
+BLOCKS_WITH_MORE_COPIES = 3
 # openraft logs this as an error when the leader changes during a change of membership. The next leader makes the change.
 LEADER_HAS_CHANGED = "step error: has to forward request to"
 
@@ -33,6 +36,19 @@ def stores(node: Node, hold: Hold) -> bool | None:
     except Failed as error:
         return False if error.status else None
     return True
+
+
+def possible_holders(nodes: list[Node], hold: Hold) -> set[Node]:
+    """Enough of the nodes that store it, or the rarest block of a spread pin, or do not answer."""
+    if hold.spread_blocks:
+        return holders_of_rarest(nodes, hold.spread_blocks)
+
+    holders = set()
+    # A copy that moves can evade one pass.
+    for node in nodes * 2:
+        if len(holders) < COPIES and stores(node, hold) is not False:
+            holders.add(node)
+    return holders
 
 
 def disk_bytes(node: Node) -> int:
@@ -69,21 +85,14 @@ class Checks:
     def acknowledged(self, hold: Hold, asked_at: float) -> None:
         """Success means safe: the copies exist at the reply. A member that had a fault since the call may have had one."""
         nodes = [node for node in self.cluster.nodes if node is not self.cluster.leecher]
-        holders = set()
-        # A copy that moves can evade one pass.
-        for node in nodes * 2:
-            if node.recovered_at > asked_at or (not node.is_retired and stores(node, hold) is not False):
-                holders.add(node)
-            if len(holders) >= COPIES:
-                break
-
+        holders = possible_holders([node for node in nodes if node.recovered_at <= asked_at and not node.is_retired], hold)
+        holders |= {node for node in nodes if node.recovered_at > asked_at}
         require(len(holders) >= COPIES, f"check 1: {hold} was acknowledged while only {list(holders)} stored it")
 
     def copies_are_back(self, holds: list[Hold]) -> None:
         """Once a replacement has settled, the next disk may go."""
         for hold in holds:
-            # A copy that moves can evade one pass.
-            holders = {node for node in self.cluster.members * 2 if stores(node, hold) is not False}
+            holders = possible_holders(self.cluster.members, hold)
             is_safe = len(holders) >= COPIES or hold not in self.model.holds
             require(is_safe, f"check 2: a new member has settled while only {list(holders)} stored {hold}")
 
@@ -101,18 +110,28 @@ class Checks:
 
     def audit(self, hold: Hold, earlier: dict[str, float]) -> None:
         began = time.monotonic()
-        said = self.said_to_hold(self.status(hold))
-        lacking = [node for node in said if node.is_retired or stores(node, hold) is False]
-        untruths = [f"check 1: {node} is said to hold {hold}, but cannot read it" for node in lacking]
-
-        usable = [node for node in said if node.is_reachable and node not in lacking]
-        if len(usable) < hold.copies and self.cluster.leecher.get("cluster/status")["healthy"]:
+        usable, untruths = self.audit_parts(hold) if hold.spread_blocks else self.audit_copies(hold)
+        if usable < hold.copies and self.cluster.leecher.get("cluster/status")["healthy"]:
             untruths.append(f"check 2: the health is ok, but {hold} has fewer than {hold.copies} copies")
 
         self.untruths[hold] = {untruth: earlier.get(untruth, time.monotonic()) for untruth in untruths}
         for untruth, since in self.untruths[hold].items():
             history.info("suspected: %s", untruth)
             require(began - since < MAX_LAG or hold not in self.model.holds, f"{untruth}, for over {MAX_LAG} s")
+
+    def audit_copies(self, hold: Hold) -> tuple[int, list[str]]:
+        """The number of usable copies, and what is untrue in the status."""
+        said = self.said_to_hold(self.status(hold))
+        lacking = [node for node in said if node.is_retired or stores(node, hold) is False]
+        untruths = [f"check 1: {node} is said to hold {hold}, but cannot read it" for node in lacking]
+        return sum(node.is_reachable and node not in lacking for node in said), untruths
+
+    def audit_parts(self, hold: Hold) -> tuple[int, list[str]]:
+        """The same for a spread pin."""
+        said = self.status(hold)["complete"]
+        reachable = [node for node in self.cluster.nodes if node.is_reachable and node is not self.cluster.leecher]
+        usable = len(holders_of_rarest(reachable, hold.spread_blocks))
+        return usable, [f"check 1: a block of {hold} has fewer copies than its status says"] if usable < said else []
 
     def outage_is_noticed(self, absent: Node) -> None:
         """Check 2 while a member is away. One that is cut off must not call the cluster healthy either."""
@@ -143,10 +162,16 @@ class Checks:
         expect(sum(member["voter"] for member in members) == MASTERS, members)
 
     def has_copies(self, hold: Hold) -> None:
-        if hold in self.model.holds:
-            status = self.status(hold)
-            said = self.said_to_hold(status)
-            expect(len(said) >= hold.copies, status)
+        if hold not in self.model.holds:
+            return
+
+        status = self.status(hold)
+        said = self.said_to_hold(status)
+        expect(len(said) >= hold.copies, status)
+        if hold.spread_blocks:
+            holders = min(holders_by_block(self.cluster.members, hold.spread_blocks).values(), key=len)
+            expect(len(holders) >= hold.copies, f"one of its blocks is only on {holders}")
+        else:
             for node in said:
                 expect(stores(node, hold), f"{node} is said to hold it, but cannot read it")
 
@@ -160,8 +185,12 @@ class Checks:
         wanted = max(other.copies for other in self.model.holds if other.root == hold.root)
         expect(status["target"] == wanted, f"its holds ask for {wanted} copies: {status}")
 
+        if hold.spread_blocks:
+            holders_of_blocks = holders_by_block(self.cluster.members, hold.spread_blocks).values()
+            spare = [nodes for nodes in holders_of_blocks if len(nodes) > wanted]
+            expect(len(spare) <= BLOCKS_WITH_MORE_COPIES, f"{len(spare)} blocks have spare copies: {spare[:8]}")
         # Small content is the result of tasks, which their workers keep too.
-        if hold.content.full_blocks():
+        elif hold.content.full_blocks():
             sharing = [other for other in self.model.holds if other.content.cid == hold.content.cid]
             holders = {node for other in sharing for node in self.said_to_hold(self.status(other))}
             for node in set(self.cluster.members) - holders:

@@ -50,7 +50,7 @@ class Content:
                 raise Failed(f"{node} has only {len(read)} bytes of {self.cid}/{name}", 500)
 
 
-def upload(node: Node, files: Files, options: str = "pin=false") -> Content:
+def upload(node: Node, files: Files, options: str = "pin=false", block_bytes: int = BLOCK_BYTES) -> Content:
     boundary = uuid.uuid4().hex
 
     def part(name: str, media_type: str, data: bytes) -> bytes:
@@ -61,7 +61,7 @@ def upload(node: Node, files: Files, options: str = "pin=false") -> Content:
     form += b"".join(part(f"folder%2F{name}", "application/octet-stream", data) for name, data in files.items())
     form += f"--{boundary}--\r\n".encode()
 
-    path = f"/api/v0/add?cid-version=1&chunker=size-{BLOCK_BYTES}&{options}"
+    path = f"/api/v0/add?cid-version=1&chunker=size-{block_bytes}&{options}"
     reply = node.request("POST", path, form, {"Content-Type": f"multipart/form-data; boundary={boundary}"}, PATIENCE)
     roots = [line["Hash"] for line in map(json.loads, reply.splitlines()) if line.get("Name") == "folder"]
     if not roots:
@@ -72,10 +72,10 @@ def upload(node: Node, files: Files, options: str = "pin=false") -> Content:
 
 
 @contextlib.contextmanager
-def in_files_tree(node: Node, files: Files) -> Iterator[Content]:
+def in_files_tree(node: Node, files: Files, block_bytes: int = BLOCK_BYTES) -> Iterator[Content]:
     """Keeps a folder on the node for a while. Unlike pins, two entries of one CID do not end each other."""
     path = f"/{uuid.uuid4().hex}"
     try:
-        yield upload(node, files, f"pin=false&to-files={path}")
+        yield upload(node, files, f"pin=false&to-files={path}", block_bytes)
     finally:
         node.post(f"/api/v0/files/rm?arg={path}&force=true")

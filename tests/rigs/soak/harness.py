@@ -22,10 +22,12 @@ from .network import Machine
 PATIENCE = 180
 CALL_TIMEOUT = 45
 MASTERS = 3
-WORKERS = 2
+# Without one of them, the others still have space for the spread pin.
+WORKERS = 4
 # Both the minimum and the default target, so that everything acknowledged outlives the loss of one disk.
 COPIES = 2
-DISK_BYTES = 8 << 20
+# Only larger pins are spread.
+DISK_BYTES = 16 << 20
 
 SETTINGS = KEY | {
     "IPFS_KIT_CONFIG": "/dev/null",
@@ -76,7 +78,7 @@ def expect(condition: object, obstacle: object) -> None:
         raise NotYet(obstacle)
 
 
-def until(what: str, attempt: Callable[[], Any], seconds: float = PATIENCE) -> Any:
+def until(what: str, attempt: Callable[[], Any], seconds: float = PATIENCE, max_pause: float = 1.5) -> Any:
     """Repeats `attempt` while it raises `NotYet`, and returns its result."""
     deadline = time.monotonic() + seconds
     pause = 0.2
@@ -87,7 +89,7 @@ def until(what: str, attempt: Callable[[], Any], seconds: float = PATIENCE) -> A
             require(time.monotonic() < deadline, f"not within {seconds} s: {what}: {obstacle}")
 
         time.sleep(pause)
-        pause = min(pause * 1.5, 1.5)
+        pause = min(pause * 1.5, max_pause)
 
 
 class Node:
@@ -229,7 +231,13 @@ class Cluster:
         return self.masters + self.workers
 
     def found(self, is_private: bool) -> None:
-        self.masters.append(self.add_node(DISK_BYTES))
+        self.found_alone(DISK_BYTES, is_private)
+        self.masters += [self.join("master") for _ in range(MASTERS - 1)]
+        self.workers += [self.join("worker") for _ in range(WORKERS)]
+        self.leecher = self.join("leecher", disk_bytes=1 << 30)
+
+    def found_alone(self, disk_bytes: int, is_private: bool) -> None:
+        self.masters.append(self.add_node(disk_bytes))
         # On a busy machine, the default timing would elect leaders all the time.
         self.masters[0].post("cluster/init", {"timing": "wan"} | ({"private": True} if is_private else {}))
         self.manage("config", key="pins.repair_delay", value="2")
@@ -238,9 +246,10 @@ class Cluster:
         # Tokens need the tables of level 5, and each joining master would hold the level back for a moment.
         until("the feature level", lambda: expect(self.masters[0].get("cluster/status")["feature_level"] >= 5, "it is lower"))
 
-        self.masters += [self.join("master") for _ in range(MASTERS - 1)]
-        self.workers += [self.join("worker") for _ in range(WORKERS)]
-        self.leecher = self.join("leecher", disk_bytes=1 << 30)
+    def can_keep_parts(self) -> None:
+        expect(self.master().get("cluster/status")["feature_level"] >= 6, "the feature level is below 6")
+        members = self.master().get("cluster/usage")["members"]
+        expect(sum(bool(member["disk_total"]) for member in members) == len(self.members), f"capacities are unknown: {members}")
 
     def add_node(self, disk_bytes: int, *args: str) -> Node:
         node = Node(self.folder, len(self.nodes), disk_bytes)
@@ -259,10 +268,10 @@ class Cluster:
         for node in self.members:
             node.add_tier(s3)
 
-    def join(self, role: str, disk_bytes: int = DISK_BYTES) -> Node:
+    def join(self, role: str, disk_bytes: int = DISK_BYTES, *args: str) -> Node:
         token = self.manage("token", role=role)["token"]
         master = until("a running master", self.master)
-        return self.add_node(disk_bytes, "--join", f"{master.address}/p2p/{master.peer}", "--token", token)
+        return self.add_node(disk_bytes, "--join", f"{master.address}/p2p/{master.peer}", "--token", token, *args)
 
     def master(self) -> Node:
         reachable = [node for node in self.masters if node.is_reachable]

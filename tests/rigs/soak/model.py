@@ -21,6 +21,8 @@ class Hold:
     root: str
     content: Content
     copies: int = COPIES
+    # All its blocks, if it is kept in parts.
+    spread_blocks: frozenset[bytes] = frozenset()
 
     def __repr__(self) -> str:
         return f"{self.root} of {self.owner}"
@@ -35,6 +37,10 @@ class Model:
         self.blocks: dict[str, str] = {}
         # Workers keep the small result of each task for two hours.
         self.tasks = 0
+
+    def whole_folders(self) -> list[Hold]:
+        """The holds that are neither spread nor the results of jobs."""
+        return [hold for hold in list(self.holds) if not hold.spread_blocks and hold.content.full_blocks()]
 
     def note_blocks(self, content: Content) -> None:
         self.blocks.update(dict.fromkeys(content.full_blocks(), content.cid))

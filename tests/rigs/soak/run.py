@@ -132,8 +132,13 @@ class Run:
             self.end_loops("oversized")
             until("check 3: the space of the oversized pin", oversized.has_left)
 
+        # It would also keep a version of the spread pin whole.
+        paused = self.workloads.keys() & {"spread"}
+        self.end_loops(*paused)
+
         self.cluster.add_tiers(s3)
-        self.start_client("tiers")
+        for name in ["tiers", *paused]:
+            self.start_client(name)
         until("the first archived copies", lambda: expect(self.workloads["tiers"].done.total() >= 5, "too few actions"))
         self.say("the members have tiers")
 

@@ -7,6 +7,7 @@ from .oversized import Oversized
 from .pinning import Pinning
 from .pins import Pins
 from .settings import Settings
+from .spread import Spread
 from .tasks import Tasks
 from .tiers import Tiers
 from .tokens import Tokens
@@ -16,6 +17,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "pins": Pins,
     "pinning": Pinning,
     "oversized": Oversized,
+    "spread": Spread,
     "versions": Versions,
     "jobs": Jobs,
     "tasks": Tasks,

@@ -89,7 +89,7 @@ class Workload:
 
     def any_files(self) -> Files:
         """New files, or those that some workload holds already."""
-        held = [hold.content.files for hold in self.model.holds if hold.content.full_blocks()]
+        held = [hold.content.files for hold in self.model.whole_folders()]
         return self.random.choice(held) if self.random.random() < 0.4 and held else self.new_files()
 
     @contextlib.contextmanager

@@ -1,10 +1,10 @@
-"""Pins a folder that fits on no member. It must not take the space that the other workloads need, nor leave any behind."""
+"""Pins a folder whose copies exceed all disks together. It must not take the space of the other workloads, nor leave any behind."""
 
 import time
 
-from ..checks import disk_bytes
+from ..blocks import digest, stored_blocks
 from ..content import upload
-from ..harness import DISK_BYTES, Failed, expect, require, until
+from ..harness import DISK_BYTES, MASTERS, WORKERS, Failed, expect, require, until
 from .base import Action, Workload
 
 
@@ -22,7 +22,7 @@ class Oversized(Workload):
         node = until("a member", self.member)
         try:
             # The expiry ends an attempt that arrives after the removal.
-            node.post("cluster/pins", {"cids": [self.content.cid], "owner": "greedy", "expire_in": "30s"})
+            node.post("cluster/pins", {"cids": [self.content.cid], "owner": "greedy", "copies": MASTERS + WORKERS, "expire_in": "30s"})
             # A member that does not get the root block in time cannot know the size, and accepts it.
             time.sleep(5)
             status = node.get(f"cluster/pins/status?cid={self.content.cid}")
@@ -32,10 +32,11 @@ class Oversized(Workload):
         self.remove_all()
 
     def has_left(self) -> None:
-        """Neither a late attempt has pinned the folder, nor do its blocks fill a disk."""
+        """Neither a late attempt has pinned the folder, nor does a member store its data."""
         self.remove_all()
+        blocks = set(map(digest, self.content.full_blocks()))
         for node in self.cluster.members:
-            expect(disk_bytes(node) < DISK_BYTES * 3 // 4, f"{node} is nearly full")
+            expect(not blocks & stored_blocks(node), f"{node} has some of its blocks")
 
     def remove_all(self) -> None:
         self.insist([], lambda: self.member().post("cluster/pins/rm", {"cids": [], "owner": "greedy", "all": True}))

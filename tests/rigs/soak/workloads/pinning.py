@@ -10,7 +10,7 @@ from ..model import Hold
 from .base import Action, Workload
 
 MAX_REQUESTS = 4
-QUOTA_BYTES = DISK_BYTES // 8
+QUOTA_BYTES = DISK_BYTES // 16
 
 
 class Pinning(Workload):

@@ -5,12 +5,14 @@ import time
 from typing import Any
 
 from ..content import Content, raw_cid, upload
-from ..harness import COPIES, expect, require, until
+from ..harness import COPIES, WORKERS, expect, require, until
 from ..model import Hold
 from .base import Action, Workload
 
 OWNERS = [None, "legal", "web"]
 MAX_PINS = 8
+# One of them goes to a master.
+MANY_COPIES = WORKERS + 1
 
 
 @dataclasses.dataclass
@@ -51,7 +53,7 @@ class Pins(Workload):
 
             owner = self.random.choice(owners)
             name = self.random.choice([None, "release", "report"])
-            copies = self.random.choice([None, 2, 3])
+            copies = self.random.choice([None, 2, MANY_COPIES])
             self.put(content.cid, owner=owner, name=name, copies=copies)
             self.keep(owner, name, content, copies or COPIES)
 
@@ -73,7 +75,7 @@ class Pins(Workload):
 
     def change_copies(self) -> None:
         pin = self.random.choice(self.changeable())
-        copies = 3 if pin.hold.copies == 2 else 2
+        copies = MANY_COPIES if pin.hold.copies == 2 else 2
         self.promise_copies(pin, 2)
         self.put(pin.hold.root, owner=pin.owner, name=pin.name, copies=copies)
         self.promise_copies(pin, copies)
