@@ -226,7 +226,13 @@ class Run:
 
     def remove_first(self) -> str:
         self.remove(version=1)
-        self.kit("cluster", "gc")
+        first_root = blocks_below(self.roots[0], [])
+
+        def is_collected() -> None:
+            self.kit("cluster", "gc")
+            expect(not any(holders_by_block(self.cluster.members, first_root).values()), "its root is stored")
+
+        until("the end of the first version", is_collected)
         self.require_copies()
         return "the second version has its copies"
 
@@ -280,7 +286,9 @@ class Run:
         require(not lacking, f"{lacking} blocks are on fewer than {COPIES} members")
 
     def has_no_spare_copies(self) -> None:
-        expect(self.used() < COPIES * CONTENT_BYTES * 1.05, {node: disk_bytes(node) // MIB for node in self.cluster.members})
+        """But for the few blocks above the parts."""
+        spare = [nodes for nodes in holders_by_block(self.cluster.members, self.blocks).values() if len(nodes) > COPIES]
+        expect(len(spare) < len(self.blocks) // 20, f"{len(spare)} blocks have more copies: {spare[:8]}")
 
     def used(self) -> int:
         return until("the sizes of the disks", lambda: sum(map(disk_bytes, self.cluster.members)))

@@ -31,7 +31,7 @@ class Spread(Workload):
 
     def actions(self) -> list[Action]:
         # Members with tiers would keep a new version whole.
-        return [self.archive_file, self.read_file] if self.cluster.s3 else [self.update, self.update, self.read_file]
+        return [self.archive_file, self.read_file] if self.cluster.s3 else [self.update, self.read_file]
 
     def update(self) -> None:
         files = dict(self.hold.content.files)
