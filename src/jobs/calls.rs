@@ -3,11 +3,15 @@
 use futures::FutureExt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Error, Job, JobState, JobStatus, Jobs, from_json, reuse::Key, run::is_passing, to_json};
+use super::{
+    Error, Job, JobState, JobStatus, Jobs, from_json,
+    reuse::{Cached, Key},
+    run::is_passing,
+    to_json,
+};
 use crate::{
     base::{HasKind, Kind, random},
     cluster::TaskId,
-    content::Purpose,
 };
 
 /// The longest wait of one call, in milliseconds.
@@ -69,6 +73,8 @@ pub(crate) enum Request {
     LookUp(Vec<Key>),
     /// Puts the results of completed tasks into it.
     Remember(Vec<TaskId>),
+    /// Puts the results of chunks that have shared a task into it. Only masters may, and not over pubsub.
+    RememberJoined(Vec<Cached>),
 }
 
 impl Request {
@@ -130,7 +136,7 @@ impl Jobs {
         self.cluster()?.check_member()?;
 
         // What this node fetches for the job is the cluster's, and must not keep its copies after the job's removal.
-        let jobs = Jobs { content: self.content.for_purpose(Purpose::Job), ..self.clone() };
+        let jobs = self.for_cluster();
         let inputs = jobs.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
         jobs.check_push(&job).await?;

@@ -1,5 +1,7 @@
 //! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed chunks, and merges the results.
 
+mod joint;
+
 use std::{
     collections::{BTreeMap, HashSet},
     ops::Range,
@@ -12,12 +14,14 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
+use self::joint::Joining;
 use super::{
     Error, FailedTask, JobState,
     executor::{Ended, Executor, MAX_AT_ONCE, Task},
     input::{Input, top_name},
     journal::chunk_key,
     links,
+    locality::Locality,
     results::{Results, store_paths},
     reuse::Reuse,
     run::Run,
@@ -68,6 +72,8 @@ enum Step {
     },
     Failed(String),
     Split,
+    /// It has shared a task in vain, and needs one of its own.
+    Alone,
 }
 
 /// The parts that have ended, by their first entries. They are merged in this order, so that the same task fails in every
@@ -79,6 +85,7 @@ struct Stage<'a> {
     number: usize,
     plan: &'a Plan,
     input: &'a Input,
+    locality: Locality,
     chunks: Vec<Range<usize>>,
     /// Entries of every task's input.
     shared: Vec<DirEntry>,
@@ -86,6 +93,7 @@ struct Stage<'a> {
     taken: HashSet<&'a [u8]>,
     executor: Executor<'a>,
     reuse: Option<Reuse>,
+    joining: Option<Joining>,
     is_hopeless: AtomicBool,
 }
 
@@ -97,8 +105,10 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         shared.push(jobs.link(name, root).await?.0);
         notes.extend(links::check_shared(jobs, name, root).boxed().await?);
     }
-    let input = Input::read(run, over, plan, &mut notes).boxed().await?;
-    let chunks = input.chunks(plan, is_reused);
+    let losses = run.holds.losses();
+    let mut input = Input::read(run, over, plan, &mut notes).boxed().await?;
+    let locality = Locality::arrange(jobs, &mut input, plan, is_reused).boxed().await;
+    let chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
     run.update(number, |now| (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len()));
 
     let mut params = plan.params.clone();
@@ -110,29 +120,49 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     }
     run.share_entries(&mut params, plan).boxed().await;
     let version = if is_reused { version(run, number, &mut notes).await? } else { None };
-    let reuse = version.map(|version| {
+    let joining = version.as_ref().and_then(|(_, slots)| Joining::new(run, plan, &input, *slots));
+    let reuse = version.map(|(version, _)| {
         handlers::require_version(&mut params, &version);
         Reuse::start(jobs, run.is_local(), &plan.kind, &params)
     });
     let taken = input.entries().iter().map(top_name).filter(|name| name.starts_with(b"result-")).collect();
     let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
-    let stage = Stage { run, number, plan, input: &input, chunks, shared, taken, executor, reuse, is_hopeless };
+    let stage = Stage {
+        run,
+        number,
+        plan,
+        input: &input,
+        locality,
+        chunks,
+        shared,
+        taken,
+        executor,
+        reuse,
+        joining,
+        is_hopeless,
+    };
     let mut results = Results::default();
     let ends = stage.run_parts(&mut results).boxed().await?;
-    let failed = stage.merge(ends, &mut results).boxed().await;
+
+    let ending = async {
+        let failed = stage.merge(ends, &mut results).boxed().await;
+        Ok::<_, Error>((run.keep_stage(number, results, &mut notes).boxed().await?, failed))
+    };
+    let (cid, failed) = match run.holds.active_remote() {
+        Some(remote) => remote.unless_lost(losses, ending.boxed()).await?,
+        None => ending.await?,
+    };
+
     notes.extend(stage.notes());
     if let Some(reuse) = stage.reuse {
         reuse.finish().await;
     }
     let notes = notes.iter().map(|note| format!("{}: {note}", plan.name)).collect();
-
-    let (cid, hold) = jobs.write_held(results.store(jobs).boxed()).await?;
-    run.holds.insert(cid, hold);
     Ok(Outcome { cid, failed, notes })
 }
 
-/// The version of the stage's handler whose results are reused; waits for a worker that has one.
-async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<String>, Error> {
+/// The version of the stage's handler whose results are reused, and its slots; waits for a worker that has one.
+async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<(String, u32)>, Error> {
     let kind = &run.plans[number].kind;
     let handlers = loop {
         match run.jobs.handlers(kind, run.author).await? {
@@ -141,7 +171,7 @@ async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Resul
         }
         run.update(number, |now| now.waiting = Some(format!("no member that runs tasks of kind '{kind}' answers")));
     };
-    let version = handlers.iter().find_map(|handler| handler.version.clone());
+    let version = handlers.iter().find_map(|handler| Some((handler.version.clone()?, handler.slots)));
     if version.is_none() {
         notes.push("nothing is reused: its handler has no version, or members run an earlier release".into());
     } else if handlers.len() > 1 {
@@ -156,9 +186,14 @@ impl Stage<'_> {
         let (mut open, mut running, mut ends) = (self.parts().await?, FuturesUnordered::new(), Ends::new());
         open.reverse();
         let (began, mut ran, mut failed) = (time::now(), 0u32, 0);
+        // The parts of tasks that have ended, and how many parts have started and are not yet in `ends`.
+        let mut ended = Vec::new();
+        let mut started = 0;
+        let mut computed_entries = 0;
         loop {
-            let (per_second, left) =
-                (f64::from(ran) / began.elapsed().as_secs_f64().max(0.001), open.len() + running.len());
+            let seconds = began.elapsed().as_secs_f64().max(0.001);
+            let per_second = f64::from(ran) / seconds;
+            let left = open.len() + started;
             self.run.update(self.number, |now| {
                 (now.tasks, now.ended, now.failed) = (ends.len() + left, ends.len(), failed);
                 (now.seconds_left, now.waiting) = ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
@@ -167,16 +202,27 @@ impl Stage<'_> {
             let at_once = self.run.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
             let is_probing = ran as usize >= PROBES && failed == ends.len() && failed < HOPELESS;
             let at_once = if is_probing { at_once.min(PROBES) } else { at_once };
+            let at_once = self.joining().map_or(at_once, |joining| at_once.min(joining.at_once(ends.len())));
             while running.len() < at_once
                 && let Some(part) = open.pop()
             {
-                running.push(async move { (self.step(&part).await, part) });
+                let parts = self.join(part, &mut open, computed_entries as f64 / seconds);
+                started += parts.len();
+                running.push(self.steps(parts));
             }
-            let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
-            let Some((step, Part { chunk, range, .. })) = next else { return Ok(ends) };
-            let (id, step) = step?;
-            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. }));
+
+            if ended.is_empty() {
+                let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
+                ended = next.transpose()?.unwrap_or_default();
+            }
+            let Some((Part { chunk, range, input }, id, step)) = ended.pop() else { return Ok(ends) };
+            started -= 1;
+            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. } | Step::Alone));
             let entries = match step {
+                Step::Alone => {
+                    open.push(Part { chunk, range, input });
+                    continue;
+                }
                 Step::Split => {
                     let middle = range.start.midpoint(range.end);
                     open.extend([middle..range.end, range.start..middle].map(|range| Part {
@@ -187,6 +233,7 @@ impl Stage<'_> {
                     continue;
                 }
                 Step::Done { entries, is_reused } => {
+                    computed_entries += if is_reused { 0 } else { range.len() };
                     self.run.update(self.number, |now| {
                         now.reused += if is_reused { range.len() } else { 0 };
                         now.empty += usize::from(entries.is_empty());
@@ -209,9 +256,11 @@ impl Stage<'_> {
     /// The chunks. For reuse they are all looked up now, which takes few calls.
     async fn parts(&self) -> Result<Vec<Part>, Error> {
         let mut inputs = Vec::new();
-        if let Some(reuse) = self.earlier_results() {
+        if self.earlier_results().is_some() || self.joining.is_some() {
             let stored = stream::iter(self.chunks.clone()).map(|range| self.store_input(range));
             inputs = stored.buffered(WRITES).map_ok(|task| task.input).try_collect().await?;
+        }
+        if let Some(reuse) = self.earlier_results() {
             reuse.look_up(&inputs).await;
         }
         let part = |(chunk, range): (usize, _)| Part { chunk, range, input: inputs.get(chunk).copied() };
@@ -223,10 +272,11 @@ impl Stage<'_> {
         let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
-        let near = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let near = self.locality.near(self.input, range.clone()).or(largest);
         let bytes = entries.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
         entries.extend_from_slice(&self.shared);
-        let (input, first) = (store_paths(self.run.jobs, entries).await?, self.name(range.start));
+        let (input, first) = (store_paths(self.run.data(), entries).await?, self.name(range.start));
         let hold = self.run.jobs.content.hold(input).await?;
         Ok(Task { input, _hold: hold, near, bytes, range, first, retry: 0 })
     }
@@ -242,8 +292,13 @@ impl Stage<'_> {
             None => self.store_input(part.range.clone()).boxed().await.map(|task| (task.input, Some(task)))?,
         };
         let key = chunk_key(self.number, &input);
+        if let Some(result) = self.run.holds.surviving_result(&key) {
+            return Ok((None, self.done(part, key, result, true).boxed().await));
+        }
         match self.run.journal(|journal| (journal.results.get(&key).copied(), journal.split.contains(&key))) {
-            Some((Some((result, _)), _)) => return Ok((None, self.done(part, key, Some(result), true).boxed().await)),
+            Some((Some((result, _)), _)) if !self.run.holds.is_lost(&result) => {
+                return Ok((None, self.done(part, key, Some(result), true).boxed().await));
+            }
             Some((_, true)) => return Ok((None, Step::Split)),
             _ => {}
         }
@@ -267,6 +322,7 @@ impl Stage<'_> {
                     if let Some(reuse) = &self.reuse {
                         reuse.remember(id, &input, result).await;
                     }
+                    self.check_outputs(part.range.clone(), result).await;
                     self.done(part, key, result, false).boxed().await
                 }
                 Ended::Failed(error) if error.contains(handlers::OTHER_VERSION) => {
@@ -297,7 +353,8 @@ impl Stage<'_> {
 
     /// Reads the entries of a result, which the job holds; a file is one entry.
     async fn done(&self, part: &Part, key: String, result: Option<Cid>, is_reused: bool) -> Step {
-        let jobs = self.run.jobs;
+        self.run.holds.note_chunk(&key, result);
+        let jobs = self.run.data();
         let reading = async {
             let result = match result {
                 Some(result) => result,
@@ -347,7 +404,7 @@ impl Stage<'_> {
         let mut failed = Vec::new();
         for (range, id, entries) in ends.into_values() {
             let error = match entries {
-                Ok(entries) => match results.add(self.run.jobs, entries).await {
+                Ok(entries) => match results.add(self.run.data(), entries).await {
                     Ok(()) => continue,
                     Err(error) => self.reject(range.clone(), id, error.to_string()).await,
                 },

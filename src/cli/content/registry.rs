@@ -1,31 +1,27 @@
 //! `dataset` and `model`: the same commands for two collections of named versions.
 
-use std::{
-    fmt::Display,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Display, path::PathBuf};
 
 use clap::{Args, Subcommand};
-use schemars::JsonSchema;
-use serde::Serialize;
 
+use super::pull::{self, PullArgs};
 use crate::{
     base::time,
     cli::{
         Context, Failure, Need, json_help,
-        node::daemon::Stop,
         output::{
             bytes,
             printable::printable,
             progress::{Progress, ProgressArg},
         },
         reach,
-        upload::{Survey, walk_options},
+        upload::{self, Survey, walk_options},
     },
     http::{
         Client,
-        client::AddOptions,
+        client::{AddOptions, incremental::Uploaded},
         rest::registry::{RegistryPush, RegistryRemoval, RegistryRemoved, RegistryTag},
+        rest::uploads::UploadRequest,
     },
     names::ContentPath,
     registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
@@ -47,19 +43,7 @@ enum Command {
     /// Store a folder or a file as the next version of a name
     Push(Box<PushArgs>),
     /// Write the files of a version to disk
-    #[command(after_help = json_help::<Pulled>("Examples:
-  ipfs-kit dataset pull pets@1
-  ipfs-kit model pull classifier@production -o serving"))]
-    Pull {
-        /// The version
-        #[arg(value_name = "NAME[@VERSION]")]
-        reference: String,
-        /// A new or empty folder; by default NAME@NUMBER
-        #[arg(short, long, value_name = "PATH")]
-        output: Option<PathBuf>,
-        #[command(flatten)]
-        progress: ProgressArg,
-    },
+    Pull(PullArgs),
     /// List the latest version of each name
     #[command(alias = "list", after_help = json_help::<List>("Examples:
   ipfs-kit dataset ls
@@ -118,7 +102,7 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are stored once.
+#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are neither read nor stored again.
 
 Examples:
   ipfs-kit dataset push pets photos -m 'with the summer pictures'
@@ -147,25 +131,14 @@ struct PushArgs {
     /// Include files whose names begin with a dot; those of Zarr always are
     #[arg(short = 'H', long)]
     hidden: bool,
+    /// Read all files, also those that seem unchanged since the last push
+    #[arg(long)]
+    rehash: bool,
     /// Return before the cluster has copies of the files
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
     progress: ProgressArg,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct Pulled {
-    /// The version, as `model:NAME@3`
-    reference: String,
-    /// CID of its files
-    cid: String,
-    /// Where they were written
-    path: String,
-    /// Their size in bytes
-    size: u64,
-    /// Whether the leader could not be asked, so that the reference may mean another version by now
-    stale: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
@@ -192,13 +165,7 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
             warn(context, &version.warnings);
             context.show(&version, || line(&version))
         }
-        Command::Pull { reference, output, progress } => {
-            let query = [("kind", kind.name()), ("arg", reference.as_str())];
-            let version: Version = client.get_json("/api/v1/registry/version", &query).await?;
-            warn(context, &version.warnings);
-            let pulled = pull(version, output, Progress::new(context, progress, "written", 1), client).await?;
-            context.show(&pulled, || format!("{}: {}, {}", pulled.path, pulled.reference, bytes(pulled.size)))
-        }
+        Command::Pull(args) => pull::run(kind, args, client, context).await,
         Command::Ls => {
             let list: List = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
             warn(context, &list.warnings);
@@ -232,31 +199,50 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
     }
 }
 
-fn warn(context: &Context, warnings: &[String]) {
+pub(super) fn warn(context: &Context, warnings: &[String]) {
     for warning in warnings {
         context.note(&format!("warning: {}", printable(warning)));
     }
 }
 
+async fn upload_files(
+    kind: Collection,
+    args: &PushArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<Uploaded, Failure> {
+    let is_stdin = args.path.as_os_str() == "-";
+    let survey = if is_stdin { None } else { Some(Survey::of(&args.path, args.hidden).await?) };
+    let left_out = survey.as_ref().and_then(Survey::warning);
+    let scan = survey.map(|survey| survey.scan);
+
+    let progress = Progress::new(context, args.progress, "added", 1);
+    if let Some(scan) = &scan {
+        progress.expect(scan.bytes());
+    }
+
+    // A folder around a file keeps its name.
+    let wrap = args.path.is_file();
+    let options = AddOptions { walk: walk_options(args.hidden), wrap, pin: false, ..Default::default() };
+    let version_of = Some(format!("{kind}:{}", args.name));
+    let how =
+        upload::incremental(context, args.rehash, UploadRequest { version_of, cluster: true, ..Default::default() });
+
+    let client = client.clone().for_push();
+    let paths = std::slice::from_ref(&args.path);
+    let mut uploaded = client.add_incremental(paths, &options, &how, scan, progress.of(0)).await?;
+    uploaded.warnings.extend(left_out);
+    Ok(uploaded)
+}
+
 async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
     let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
-    let mut left_out = None;
-    let content = match args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok()) {
-        Some(stored) => stored.to_owned(),
+    let stored = args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
+    let (content, lease_owner, warnings) = match stored {
+        Some(stored) => (stored.to_owned(), None, Vec::new()),
         None => {
-            if args.path.is_dir() {
-                left_out = Survey::of(&args.path, args.hidden).await?.warning();
-            }
-
-            let client = client.clone().for_push();
-            let walk = walk_options(args.hidden);
-            // A folder around a file keeps its name.
-            let wrap = args.path.is_file();
-            let options = AddOptions { walk, wrap, dereference_args: true, pin: false, ..Default::default() };
-            let (paths, progress) = ([args.path.clone()], Progress::new(context, args.progress, "added", 1));
-            let adding = client.add_all(&paths, &options, progress.of(0));
-            let mut added = progress.while_counting(adding, client.add_total(&paths, &options)).await?;
-            added.pop().ok_or_else(|| Failure::new("nothing was added"))?.cid
+            let Uploaded { added, lease_owner, warnings } = upload_files(kind, &args, &client, context).await?;
+            (added.cid, lease_owner, warnings)
         }
     };
     let version = Draft {
@@ -270,35 +256,11 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
 
     let request = RegistryPush { kind, content, version, no_wait: args.no_wait };
     let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
-    version.warnings.extend(left_out);
-    Ok(version)
-}
-
-async fn pull(
-    version: Version,
-    output: Option<PathBuf>,
-    progress: Progress,
-    client: &Client,
-) -> Result<Pulled, Failure> {
-    let name = version.name.rsplit('/').next().unwrap_or_default();
-    let out = output.unwrap_or_else(|| format!("{name}@{}", version.version).into());
-    let path = out.display().to_string();
-    if !is_free(&out) {
-        return Err(Failure::new(format!(
-            "{path} exists, and versions must not mix; remove it, or choose another with -o"
-        )));
+    if let Some(owner) = lease_owner {
+        upload::end_lease(&client, &owner, context).await;
     }
-    let mut stop = Stop::listen()?;
-    let getting = client.get(&version.cid, &out, progress.of(0));
-    let written = tokio::select! {
-        written = progress.while_counting(getting, std::future::ready(version.size)) => written?,
-        () = stop.wait() => return Err(Failure::Stopped),
-    };
-    Ok(Pulled { reference: version.reference, cid: version.cid, path, size: written.bytes, stale: version.stale })
-}
-
-fn is_free(path: &Path) -> bool {
-    !path.exists() || path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+    version.warnings.extend(warnings);
+    Ok(version)
 }
 
 fn line(found: &Version) -> String {

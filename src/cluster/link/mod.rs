@@ -1,6 +1,7 @@
 //! This member's identity, its view of the masters, and the transport of calls. It knows the messages but not their
 //! handlers, which it reaches through [`Handler`]. Start with [`Link`], [`rpc`] and [`calls`].
 
+pub mod batch_messages;
 pub mod calls;
 pub mod catalog_messages;
 pub mod clock;
@@ -17,12 +18,12 @@ pub mod rollout_messages;
 pub mod rpc;
 pub mod server;
 pub mod session;
+mod single_call;
 pub mod space_messages;
 pub mod tables;
 pub mod worker_messages;
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
@@ -189,8 +190,17 @@ impl Link {
 
     /// The connected daemons, of any cluster, whose release knows no privacy. Sorted.
     pub fn outdated_peers(&self) -> Vec<PeerId> {
-        let speaking = |protocol| BTreeSet::from_iter(self.net.peers().speaking(protocol));
-        speaking(rpc::PROTOCOL).difference(&speaking(rpc::PROTOCOL_1_4)).copied().collect()
+        let mut peers = self.net.peers().speaking(rpc::PROTOCOL);
+        peers.retain(|peer| self.is_outdated(peer));
+        peers.sort_unstable();
+        peers
+    }
+
+    /// Whether a peer is one of [`Link::outdated_peers`].
+    pub fn is_outdated(&self, peer: &PeerId) -> bool {
+        // Twice, since the peer may connect or disconnect between two questions.
+        let lacks_privacy = || !self.net.peers().speaks(peer, rpc::PROTOCOL_1_4);
+        lacks_privacy() && self.net.peers().speaks(peer, rpc::PROTOCOL) && lacks_privacy()
     }
 
     /// The log's time, which decides whether tasks have expired.

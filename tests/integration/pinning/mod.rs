@@ -4,6 +4,7 @@ mod backup;
 mod buckets;
 mod catalog;
 mod copies;
+mod groups;
 mod holds;
 mod import;
 mod lists;
@@ -13,6 +14,7 @@ mod rollout;
 mod service;
 mod space;
 mod spread;
+mod streaming;
 mod unfinished;
 
 use std::{io::Write, path::Path};
