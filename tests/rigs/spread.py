@@ -246,6 +246,7 @@ class Run:
     def add_plainly(self) -> str:
         """Learns the CID and the blocks of the input from a repo without a daemon."""
         plain = [KIT, "--repo", "plain", "--offline"]
+        self.run(*plain, "init")
         root = self.run(*plain, "add", "-rQ", "input").strip()
         self.roots.append(root)
         self.blocks = blocks_below(root, self.run(*plain, "refs", "-r", root).split())
