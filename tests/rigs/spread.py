@@ -106,7 +106,8 @@ class Run:
         cluster.manage("config", key="pins.repair_delay", value="3600")
 
         self.small = cluster.join("master", SMALL_BYTES, "--api", API, "--gateway", GATEWAY)
-        cluster.masters.append(self.small)
+        # With two masters the health is never ok.
+        cluster.masters += [self.small, cluster.join("master", SMALL_BYTES)]
         cluster.workers += [cluster.join("worker", WORKER_BYTES) for _ in range(WORKERS)]
         until("a cluster that can keep parts", cluster.can_keep_parts)
         return f"{cluster.masters[0]} leads, and {self.small} is the small node"
