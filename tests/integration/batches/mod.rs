@@ -184,6 +184,27 @@ fn the_command_fails_unless_every_task_succeeds() {
 }
 
 #[test]
+fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout() {
+    let cluster = cluster(1);
+    let master = &cluster.masters[0];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let args = ["task", "batch", file.path().to_str().unwrap(), "--wait", "--timeout", "3s"];
+
+    let huge = json!({"kind": "noop", "params": {"text": "x".repeat(300_000)}});
+    fs::write(&file, format!("{}\n{huge}", noops(1)[0])).unwrap();
+    assert!(master.fails(&args).contains("line 2 is not a task"));
+    assert_eq!(master.json(&["task", "list"])["tasks"], json!([]));
+
+    fs::write(&file, format!("{}\n{}", json!({"kind": "noop", "needs": ["tpu"]}), noops(1)[0])).unwrap();
+    eventually("the task behind the waiting one is shown as completed", || {
+        let output = master.run(&args);
+        assert_eq!(output.status.code(), Some(1));
+        let printed = String::from_utf8(output.stdout).unwrap();
+        printed.lines().map(|line| line.split_whitespace().nth(1).unwrap()).eq(["pending", "completed"]).then_some(())
+    });
+}
+
+#[test]
 fn accepted_tasks_keep_their_specs_through_a_crash() {
     let mut cluster = cluster(1);
     let mut tasks = submit(&cluster.leecher, &json!({"tasks": noops(2), "direct": true, "wait_ms": 20_000}));

@@ -1,6 +1,7 @@
 //! `task batch`: submits the tasks of a file.
 
 use std::{
+    collections::BTreeMap,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -8,36 +9,40 @@ use std::{
 };
 
 use clap::Args;
+use serde::Deserialize;
 
-use super::{ended, with_waiting_line};
+use super::{ended, need, with_needs, with_waiting_line};
 use crate::{
-    base::{cid, spawn_blocking},
-    cli::{Context, Failure, json_help},
+    base::{HasKind, Kind, cid, spawn_blocking},
+    cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop},
     http::{
-        client::Client,
+        client::{Client, ClientError},
         model::TaskReply,
         rest::task_batches::{BatchEntry, BatchOrder, BatchReply, BatchTask, MAX_TASKS},
     },
 };
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// A request is closed when its lines have this size, which leaves room for default values in the API's 256 KiB.
+/// A request is closed when its tasks have this size, which is well below the API's 256 KiB.
 const REQUEST_BYTES: usize = 192 << 10;
 /// The time for the reply after `--timeout`: it says which tasks were accepted.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A request that exceeds its token's rate is repeated so often, after such a pause.
+const RATE_RETRIES: u32 = 60;
+const RATE_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<BatchReply>(
-    r#"A line has a kind, and may have an input, params and a priority: {"kind": "hash", "input": "CID"}
+    r#"A line has a kind, and may have an input, params, needs and a priority: {"kind": "hash", "input": "CID"}
 Each task is accepted or refused on its own, and they run in any order. The exit code is 1 unless all are accepted, and
-with --wait completed.
+with --wait completed. They are listed in the order of the lines; one that is not accepted is `refused` or `unknown`.
 
 Examples:
   ipfs-kit task batch tasks.jsonl --wait"#))]
 pub struct BatchArgs {
     /// The file, of at most 64 MiB; - is standard input
     file: PathBuf,
-    /// Wait for the outcomes, for each at most as long as --timeout says
+    /// Wait for the outcomes; if --timeout is given, at most that long for each
     #[arg(long)]
     wait: bool,
     /// Send the tasks to a master instead of publishing them
@@ -45,18 +50,37 @@ pub struct BatchArgs {
     direct: bool,
 }
 
+/// A line of the file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TaskLine {
+    kind: String,
+    /// A CID, or a path below one.
+    input: Option<String>,
+    #[serde(default)]
+    params: BTreeMap<String, String>,
+    #[serde(default)]
+    needs: Vec<String>,
+    #[serde(default)]
+    priority: u8,
+}
+
 pub(super) async fn run(args: BatchArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
     let file = args.file.clone();
     let text = spawn_blocking(move || read(&file)).await.map_err(io::Error::other).flatten();
     let text = text.map_err(|error| Failure::new(format!("cannot read {}: {error}", args.file.display())))?;
-    let requests = parse(&text)?;
+    let requests = parse(&text, client, context).await?;
 
-    // The tasks that were submitted are shown after a failure too.
+    // The tasks that were submitted are shown after a failure or an interruption too.
+    let mut stop = Stop::listen()?;
     let mut all = BatchReply::default();
-    let mut result = submit(requests, args.direct, &mut all, client, context).await;
+    let mut result = submit(requests, args.direct, &mut all, &mut stop, client, context).await;
     if result.is_ok() && args.wait {
-        result = wait(&mut all, client, context).await;
+        result = tokio::select! {
+            waited = wait(&mut all, client, context) => waited,
+            () = stop.wait() => Err(Failure::new("interrupted; the tasks continue, and their states may have changed")),
+        };
     }
 
     for BatchEntry { task, .. } in &mut all.tasks {
@@ -86,22 +110,25 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// The tasks of a file, divided into requests.
-fn parse(text: &str) -> Result<Vec<Vec<BatchTask>>, Failure> {
+async fn parse(text: &str, client: &Client, context: &Context) -> Result<Vec<Vec<BatchTask>>, Failure> {
     let mut requests: Vec<Vec<BatchTask>> = Vec::new();
     let mut bytes = 0;
     for (at, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let invalid =
             |why: String| Failure::new(format!("line {} is not a task, so none was submitted: {why}", at + 1));
-        let task: BatchTask =
-            serde_json::from_str(line).map_err(|error| invalid(error.to_string().replace(" at line 1 ", " at ")))?;
-        task.input.as_deref().map(cid::parse).transpose().map_err(|error| invalid(error.to_string()))?;
+        let task = task_of(line, client, context).await.map_err(invalid)?;
 
-        bytes += line.len();
+        let size = serde_json::to_vec(&task).map_or(line.len(), |json| json.len());
+        if size > REQUEST_BYTES {
+            return Err(invalid(format!("it has more than {} KiB", REQUEST_BYTES >> 10)));
+        }
+
+        bytes += size;
         match requests.last_mut() {
             Some(request) if request.len() < MAX_TASKS && bytes <= REQUEST_BYTES => request.push(task),
             _ => {
                 requests.push(vec![task]);
-                bytes = line.len();
+                bytes = size;
             }
         }
     }
@@ -112,10 +139,38 @@ fn parse(text: &str) -> Result<Vec<Vec<BatchTask>>, Failure> {
     Ok(requests)
 }
 
+async fn task_of(line: &str, client: &Client, context: &Context) -> Result<BatchTask, String> {
+    let TaskLine { kind, mut input, params, needs, priority } =
+        serde_json::from_str(line).map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
+    let needs = needs.iter().map(|text| need(text)).collect::<Result<Vec<_>, _>>()?;
+
+    if let Some(input) = &mut input {
+        let resolved = within_rate(|| cid_of(client, context, input.clone())).await;
+        *input = resolved.map_err(|error| error.to_string())?;
+        cid::parse(input).map_err(|error| error.to_string())?;
+    }
+    Ok(BatchTask { kind, input, params: with_needs(params.into_iter().collect(), &needs), priority })
+}
+
+/// Repeats a request while it is refused as busy, which it is before it has any effect.
+pub(super) async fn within_rate<T, F>(request: impl Fn() -> F) -> Result<T, ClientError>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    for _ in 0..RATE_RETRIES {
+        match request().await {
+            Err(ClientError::Refused { kind: Kind::Busy, .. }) => tokio::time::sleep(RATE_PAUSE).await,
+            answer => return answer,
+        }
+    }
+    request().await
+}
+
 async fn submit(
     requests: Vec<Vec<BatchTask>>,
     direct: bool,
     all: &mut BatchReply,
+    stop: &mut Stop,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
@@ -131,23 +186,54 @@ async fn submit(
         }
 
         let order = BatchOrder { tasks, direct, timeout_ms, ..BatchOrder::default() };
-        let submitting = client.post_json::<BatchReply>("/api/v1/tasks/batch", &order);
-        let reply = with_waiting_line(context, "a master to accept the tasks", submitting).await?;
+        let in_doubt = |cause: &str| {
+            let first = all.tasks.len() + 1;
+            let last = all.tasks.len() + order.tasks.len();
+            Failure::new(format!(
+                "{cause}\ntasks {first} to {last} of the file may have been accepted, and no later one was sent; \
+                 see 'ipfs-kit task list' before you submit them again"
+            ))
+        };
+
+        let submitting = within_rate(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
+        let answer = tokio::select! {
+            answer = with_waiting_line(context, "a master to accept the tasks", submitting) => answer,
+            () = stop.wait() => return Err(in_doubt("interrupted")),
+        };
+        let reply = answer.map_err(|error| match error {
+            ClientError::Refused { .. } if error.kind() != Kind::Timeout => error.into(),
+            _ => in_doubt(&error.to_string()),
+        })?;
         all.accepted += reply.accepted;
         all.tasks.extend(reply.tasks);
     }
     Ok(())
 }
 
+/// After a wait has failed, the remaining tasks get their current states.
 async fn wait(all: &mut BatchReply, client: &Client, context: &Context) -> Result<(), Failure> {
-    for BatchEntry { task, error_kind, .. } in &mut all.tasks {
-        if error_kind.is_none() {
-            let outcome = ended(client, context, &task.id).await?;
-            let TaskReply { kind, input, accepted_index, accepted_by, .. } = std::mem::take(task);
-            *task = TaskReply { kind, input, accepted_index, accepted_by, ..outcome };
+    let mut failure = None;
+
+    for BatchEntry { task, .. } in all.tasks.iter_mut().filter(|entry| entry.error_kind.is_none()) {
+        let mut latest = None;
+        if failure.is_none() {
+            match ended(client, context, &task.id).await {
+                Ok(outcome) => latest = Some(outcome),
+                Err(error) => failure = Some(error),
+            }
         }
+        if latest.is_none() {
+            latest = within_rate(|| client.task_status(&task.id)).await.ok();
+        }
+
+        let Some(latest) = latest else {
+            context.note(&format!("the states from {} on could not be read again", task.id));
+            break;
+        };
+        let TaskReply { kind, input, accepted_index, accepted_by, .. } = std::mem::take(task);
+        *task = TaskReply { kind, input, accepted_index, accepted_by, ..latest };
     }
-    Ok(())
+    failure.map_or(Ok(()), Err)
 }
 
 fn line(BatchEntry { task, .. }: &BatchEntry) -> String {

@@ -286,7 +286,7 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
     };
     let waiting = async {
         loop {
-            match client.task_wait(id).await {
+            match batch::within_rate(|| client.task_wait(id)).await {
                 Err(error @ ClientError::Refused { kind: Kind::Timeout, .. }) => {
                     // Only --timeout limits the whole wait, while the masters answer.
                     if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
