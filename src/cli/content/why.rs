@@ -61,8 +61,9 @@ fn cluster_lines(root: &HeldRoot) -> Vec<String> {
     lines.extend(root.holds.iter().map(|hold| format!("  {}", hold_text(hold))));
 
     let complete = root.copies.iter().filter(|copy| copy.state == "pinned").count();
-    lines.push(format!("  {complete} of {} copies", root.target));
-    for copy in &root.copies {
+    let parts = root.parts.map(|parts| format!(", spread in {parts} parts")).unwrap_or_default();
+    lines.push(format!("  {complete} of {} copies{parts}", root.target));
+    for copy in root.copies.iter().filter(|_| root.parts.is_none()) {
         lines.push(format!("    {} {}{}", copy.peer, copy.state, copy.remarks()));
     }
     lines.extend(root.risk.notes.iter().map(|note| format!("  {note}")));

@@ -211,10 +211,12 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     roots.push(Cid::new_v1(cid.codec(), *cid.hash()));
 
     // Users know the pins above a part, and not the part.
-    let mut pins_above = BTreeSet::new();
+    let mut nearest_part = BTreeMap::new();
     for root in above.iter().chain(&roots) {
-        pins_above.extend(state.catalog().pins_with(root).map_err(storage)?);
+        let pins = state.catalog().pins_with(root).map_err(storage)?;
+        nearest_part.extend(pins.into_iter().map(|pin| (pin, *root)));
     }
+    let mut pins_above: BTreeSet<Cid> = nearest_part.keys().copied().collect();
     roots.retain(|root| pins_above.remove(root));
     holds.is_cut_off = above.len().max(pins_above.len()) > MAX_ROOTS;
     roots.extend(pins_above.into_iter().take(MAX_ROOTS));
@@ -223,6 +225,16 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     for root in roots {
         if let Some(mut details) = listing::details(tracker, root).await? {
             details.entries.retain(|entry| !entry.is_part());
+
+            // Only the holders of its part have the CID.
+            if let Some(part) = nearest_part.get(&root).filter(|part| **part != root && details.parts.is_some())
+                && let Some(part) = listing::details(tracker, *part).await?
+            {
+                details.status.replicas = part.status.replicas;
+                details.zones = part.zones;
+                details.parts = part.parts;
+            }
+
             bytes += cbor::to_vec(&details).len();
             holds.is_cut_off |= details.entries.len() == MAX_ENTRIES || bytes > MAX_WHY_BYTES;
             if bytes > MAX_WHY_BYTES {

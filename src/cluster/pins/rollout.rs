@@ -164,7 +164,10 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
         if pin.complete() == 0 {
             objection.push_str("; it has none now, and 'ipfs-kit cluster pin rm' gives it up");
         }
-        objections.push(objection);
+        // Several parts of one pin read the same.
+        if !objections.contains(&objection) {
+            objections.push(objection);
+        }
     }
     if endangered.len() > MAX_NAMED {
         objections.push(format!("at least {} more would lack copies", endangered.len() - MAX_NAMED));

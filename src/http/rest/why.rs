@@ -96,8 +96,10 @@ pub(crate) struct HeldRoot {
     pub holds: Vec<ClusterHold>,
     /// The number of copies that the cluster keeps: the largest of its holds
     pub target: u32,
-    /// The members that have it or are to have it
+    /// The members that have it or are to have it; with `parts`, those of the weakest part
     pub copies: Vec<CopyReply>,
+    /// The number of parts in which the CID is kept; null if members keep it whole
+    pub parts: Option<u64>,
     #[serde(flatten)]
     pub risk: BucketRisk,
 }
@@ -165,6 +167,7 @@ impl WhyReply {
                 holds: vec![ClusterHold { owner, name: None, expires_ms: None, copies: None, replaced_by: None }],
                 target: result.holders.len().max(1) as u32,
                 copies: result.holders.iter().map(|peer| copy(peer.to_string())).collect(),
+                parts: None,
                 risk: BucketRisk::default(),
             });
         }
@@ -210,5 +213,13 @@ fn pinned_root(cid: &Cid, pin: PinDetails) -> HeldRoot {
     }
 
     let status = ReplicasReply::detailed(pin);
-    HeldRoot { inside: inside(cid, &root), holds, target: status.target, copies: status.copies, risk: status.risk }
+    let parts = status.parts.map(|parts| parts.total);
+    HeldRoot {
+        inside: inside(cid, &root),
+        holds,
+        target: status.target,
+        copies: status.copies,
+        parts,
+        risk: status.risk,
+    }
 }

@@ -161,6 +161,10 @@ fn too_few_copies(status: PinStatus) -> UploadError {
     let counts = format!("{} of the {} copies that it needs", status.complete(), status.min.max(1));
     let otherwise = if status.is_being_copied() { "members copy it too slowly" } else { "too few members are alive" };
 
-    let reason = status.replicas.into_iter().filter(|copy| copy.state == "failed").find_map(|copy| copy.reason);
+    let failed = status.replicas.into_iter().find(|copy| copy.state == "failed");
+    let reason = failed.and_then(|copy| {
+        let advice = "'ipfs-kit cluster usage' shows whether the cluster is full";
+        Some(format!("its holders cannot copy it, and {advice}. The member {} says: {}", copy.peer, copy.reason?))
+    });
     UploadError::new(Kind::Conflict, format!("a part has {counts}: {}", reason.as_deref().unwrap_or(otherwise)))
 }

@@ -80,6 +80,12 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     // A file is kept by the pin, and cannot be taken from it.
     let inner = text(&run(&master, &format!("files stat /ipfs/{first}/deep/large"))["cid"]);
     assert_eq!(column(&run(&master, &format!("why {inner}"))["cluster"], "inside"), [first.clone()]);
+    let small = text(&run(&master, &format!("files stat /ipfs/{first}/f03"))["cid"]);
+    until("`why` names the holders of a file's own part", || {
+        let named = column(&run(&master, &format!("why {small}"))["cluster"][0]["copies"], "peer");
+        let holders = workers.iter().filter(|worker| named.contains(&worker.peer));
+        holders.filter(|worker| worker.run(&["--offline", "cat", &small]).status.success()).count() == 2
+    });
     master.run(&["cluster", "pin", "rm", &inner]);
     assert!(refusal(&master, &format!("cluster pin rm --owner part-of:{first} --all")).contains("follow its pins"));
 

@@ -362,7 +362,7 @@ fn parts_text(parts: &PartsReply) -> String {
         out.push_str(&format!("\n  {}: {risk}", printable(path)));
     }
     if parts.at_risk.len() > SHOWN_PATHS {
-        out.push_str(&format!("\n  and {} more, which --json lists", parts.at_risk.len() - SHOWN_PATHS));
+        out.push_str(&format!("\n  and {} more, which `--format json` lists", parts.at_risk.len() - SHOWN_PATHS));
     }
     if parts.more_at_risk && !parts.at_risk.is_empty() {
         out.push_str("\n  further paths are at risk and not listed");
