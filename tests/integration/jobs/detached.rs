@@ -154,6 +154,8 @@ fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
     let id = text(&submitter.json(&[&run[..], &["--detach"]].concat()), "id");
     submitter.kill();
     until_ended(&worker, &id, 20);
+    // The submitter and the doomed worker may be the two holders of the input.
+    worker.ok(&["pin", "add", &text(&worker.json(&["job", "status", &id]), "over")]);
     let status = worker.status_when("a leader", |status| status["leader"].is_string());
     masters.remove(masters.iter().position(|master| status["leader"] == master.peer).unwrap()).kill();
     doomed.kill();
