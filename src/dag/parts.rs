@@ -49,6 +49,12 @@ pub fn block_alone(node: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *node.hash())
 }
 
+/// The roots of the parts that keep a node's own block.
+pub fn block_roots(node: &Cid) -> [Cid; BLOCK_PARTS] {
+    let block = block_alone(node);
+    [block, *encode(&[(block, 0)]).cid()]
+}
+
 /// The links of a block with their declared sizes, or 0.
 pub fn sized_links(node: &Cid, block: &Bytes) -> Result<Vec<(Cid, u64)>, DagError> {
     if Codec::from(node.codec()) == Codec::DagPb {
@@ -70,9 +76,7 @@ pub fn cut(node: &Cid, links: &[(Cid, u64)], part_bytes: u64) -> Vec<Part> {
         lengths = run_lengths(&weighted, bound);
     }
 
-    let block = block_alone(node);
-    let block_roots: [Cid; BLOCK_PARTS] = [block, *encode(&[(block, 0)]).cid()];
-    let mut parts = Vec::from(block_roots.map(|root| Part { root, first: 0, count: 0, bytes: 0 }));
+    let mut parts = Vec::from(block_roots(node).map(|root| Part { root, first: 0, count: 0, bytes: 0 }));
 
     let mut first = 0;
     for count in lengths {

@@ -120,11 +120,10 @@ pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
         if published.as_ref() != Some(&site) {
             match cluster.publish_site(site.clone()).await {
                 Ok(()) => published = Some(site),
-                Err(error) => {
-                    tracing::debug!(%error, "the zone and the capacity are published later");
-                    pause = RETRY;
-                }
+                Err(error) => tracing::debug!(%error, "the zone and the capacity are published later"),
             }
+            // Also after a success: a new member gets the storage limit of its role a moment after its join.
+            pause = RETRY;
         }
         if tokio::time::timeout(pause, role.changed()).await.is_ok() {
             published = None;

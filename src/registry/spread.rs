@@ -1,9 +1,13 @@
 //! Versions whose content the cluster keeps or will spread. The pushing member does not fetch it.
 
-use super::{Registry, Result};
+use super::{
+    Registry, Result,
+    rows::{Item, Row},
+};
 use crate::{
     base::Cid,
     cluster::{Cluster, catalog::Entry, replication::Pool},
+    dag::parts,
 };
 
 /// Smaller content is fetched without asking the leader.
@@ -21,6 +25,18 @@ impl Registry {
         let is_kept = status.is_some_and(|status| status.complete() > 0 || status.is_being_copied());
         let will_be_spread = limits.can_share && limits.whole_pin() < bytes && bytes <= limits.room;
         Ok(is_kept || (wait && will_be_spread))
+    }
+
+    /// For a node that has left its cluster. No member has all of a spread version, so those that held its top block
+    /// bring it to the next cluster, where it is whole again once the other members have followed.
+    pub(super) async fn keep_if_spread(&self, row: &mut Row) -> Result<bool> {
+        let Item::Version(version) = &mut row.item else { return Ok(false) };
+        for root in parts::block_roots(&version.id) {
+            if self.content.repo().blocks().has(&root).await? && !self.content.holds_on(root).await?.is_empty() {
+                version.is_held = true;
+            }
+        }
+        Ok(version.is_held)
     }
 
     /// Adds the lease of a new version with its content as a part, so that the content is held from now on.

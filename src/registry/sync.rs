@@ -273,14 +273,16 @@ impl Registry {
         writer.put_with_cursor(&rows, Some(Cursor { cluster, position: Position::default() })).await
     }
 
-    /// Makes the copy of a former cluster's table this node's own, as far as the node has the files.
+    /// Makes the copy of a former cluster's table this node's own, as far as the node has the files or their top part.
     async fn leave_cluster(&self, writer: &Writer) -> Result<()> {
         let mut rows = self.table.rows(Scope::All).await?;
         rows.retain(|stored| stored.origin != Origin::Foreign);
 
         let mut kept_names = HashSet::new();
         for stored in &mut rows {
-            if super::transfer::hold_if_stored(&self.content, &mut stored.row).await? {
+            if super::transfer::hold_if_stored(&self.content, &mut stored.row).await?
+                || self.keep_if_spread(&mut stored.row).await?
+            {
                 kept_names.insert(stored.row.full_name());
             }
         }

@@ -214,8 +214,9 @@ impl PinTracker {
 
         // An earlier release copies whole groups. The first split waits for its upgrade; later it holds as little as a master.
         let is_earlier = |node| self.progress.level(node).map(|level| level < SPLIT_LEVEL);
-        let may_be_earlier =
-            |(node, fitness): (&NodeId, &Fitness)| *fitness == Fitness::Fit && is_earlier(*node) != Some(false);
+        let may_be_earlier = |(node, fitness): (&NodeId, &Fitness)| {
+            matches!(fitness, Fitness::Fit | Fitness::Away) && is_earlier(*node) != Some(false)
+        };
         let mode = if state.level()? < SPLIT_LEVEL {
             Mode::Hash
         } else if !has_splits && members.iter().any(may_be_earlier) {

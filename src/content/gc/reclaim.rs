@@ -16,6 +16,7 @@ use crate::{
         by_hash,
         links::{StoredBlocks, is_invalid_block},
     },
+    dag::parts::is_manifest,
     store::{
         blocks::{Collection, Marker, TIDY_PERCENT},
         pins::{ListedRoot, RootList, RootState},
@@ -106,6 +107,7 @@ impl ReclaimRun {
         let archived = repo.blocks().archived().blocks;
         let mut collection = repo.blocks().collect()?;
 
+        let had_operations = !repo.pins().roots_under_way().is_empty();
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let mut holds_lack_blocks = false;
         let on_marked =
@@ -114,12 +116,17 @@ impl ReclaimRun {
 
         // After the holds, so that a root that is released in between is in one of the two.
         let due = self.mark_listed(&mut collection, due)?;
+        let has_unlisted_keepers = !needed.is_empty() || had_operations || !repo.pins().roots_under_way().is_empty();
         self.mark(&mut collection, needed)?;
 
         let (kept, unkept): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|row| collection.marker().keeps_all_below(&row.root));
         let candidates = self.runtime.block_on(self.unmarked_below(&mut collection, &unkept))?;
-        let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates)? };
+        let spared = match has_unlisted_keepers {
+            true => self.runtime.block_on(self.manifests_above_marks(&mut collection, &unkept))?,
+            false => CidSet::default(),
+        };
+        let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates, &spared)? };
         drop(collection);
 
         // A kept root stays listed, as its keeper may be brief. An orphan has become a part of other content.
@@ -178,7 +185,29 @@ impl ReclaimRun {
         Ok(found)
     }
 
-    fn sweep(&self, collection: &mut Collection, mut candidates: Vec<Cid>) -> Result<usize, ContentError> {
+    /// The manifests of released parts whose content is still kept. The node above a part does not link to its manifest,
+    /// and may keep that content only for now. Then the manifest's row is all that leads to it.
+    async fn manifests_above_marks(
+        &self,
+        collection: &mut Collection,
+        rows: &[ListedRoot],
+    ) -> Result<CidSet, ContentError> {
+        let mut manifests = CidSet::default();
+        for row in rows.iter().filter(|row| is_manifest(&row.root)) {
+            let links = self.content.repo.blocks().links(&row.root).await?.unwrap_or_default();
+            if links.iter().any(|link| collection.marker().keeps(link)) {
+                manifests.insert(&row.root);
+            }
+        }
+        Ok(manifests)
+    }
+
+    fn sweep(
+        &self,
+        collection: &mut Collection,
+        mut candidates: Vec<Cid>,
+        spared: &CidSet,
+    ) -> Result<usize, ContentError> {
         // Unlisted content, such as that of earlier releases, keeps the blocks that it shares.
         let mut released = CidSet::default();
         for cid in &candidates {
@@ -186,6 +215,8 @@ impl ReclaimRun {
         }
         let others = collection.unmarked_branches(|cid| !released.contains(&by_hash(cid)))?;
         self.mark(collection, others)?;
+
+        candidates.retain(|cid| !spared.contains(cid));
 
         // A running addition protects young blocks, but not the blocks that lead to them.
         let pins = self.content.repo.pins();

@@ -196,6 +196,14 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
     let (master, mut workers) = before_split(folder.path(), &program);
     let repo = workers.pop().unwrap().kill();
     workers.push(worker(&master, "new", &[]));
+
+    // A brief absence must not cost it its place.
+    master.status_when("it is lost", |status| {
+        status["members"].as_array().unwrap().iter().any(|it| it["state"] == "lost")
+    });
+    assert_eq!(groups(&master), 256);
+    run(&master, "cluster config set pins.repair_delay 1");
+    workers.push(worker(&master, "ninth", &[]));
     until("the groups split", || groups(&master) == 256 + SPLITTING);
 
     let released = Daemon::start(&repo, &Start { program: &program, ..Start::default() });

@@ -46,7 +46,7 @@ pub fn source(members: &[&Daemon]) -> Daemon {
 }
 
 /// Returns when `member` has reclaimed something that was released after this call.
-fn await_reclaiming(member: &Daemon) {
+pub fn await_reclaiming(member: &Daemon) {
     let cid = add(member, "a brief pin");
     run(member, &format!("cluster pin add {cid}"));
     run(member, &format!("cluster pin rm {cid}"));

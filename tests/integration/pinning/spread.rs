@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{
     service::Tenant,
-    space::{data, disk, source, worker},
+    space::{await_reclaiming, data, disk, source, worker},
     *,
 };
 
@@ -122,7 +122,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_pin_that_hides_its_size_is_cut_when_it_outgrows_its_bound() {
     let folder = tempfile::tempdir().unwrap();
     let (master, workers) = cluster(folder.path(), 4);
@@ -143,7 +143,7 @@ fn a_pin_that_hides_its_size_is_cut_when_it_outgrows_its_bound() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_whole_copy_stays_until_the_parts_that_replace_it_are_copied() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[HASTY]);
@@ -163,7 +163,7 @@ fn a_whole_copy_stays_until_the_parts_that_replace_it_are_copied() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_request_counts_all_its_parts_for_the_quota() {
     let folder = tempfile::tempdir().unwrap();
     let (master, workers) = cluster(folder.path(), 3);
@@ -177,4 +177,64 @@ fn a_request_counts_all_its_parts_for_the_quota() {
 
     let refused = tenant.wait(&tenant.post("", json!({"cid": add(&source, data(2, 20))})), "failed");
     assert!(text(&refused["info"]["status_details"]).contains("quota"));
+}
+
+/// Pushes 20 MiB in files of 256 KiB, so that the parts have manifests.
+fn push_dataset(master: &Daemon, files: &Path) -> Value {
+    std::fs::create_dir_all(files).unwrap();
+    for (number, chunk) in data(1, 20).chunks(256 << 10).enumerate() {
+        std::fs::write(files.join(number.to_string()), chunk).unwrap();
+    }
+    run(master, &format!("dataset push big {}", files.display()))
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
+    let folder = tempfile::tempdir().unwrap();
+    let (master, mut workers) = cluster(folder.path(), 2);
+    run(&master, "cluster config set pins.target_copies 1");
+    let version = push_dataset(&master, &folder.path().join("files"));
+    let root = text(&version["cid"]);
+    until("the upload goes", || disk(&master) < 2 * MIB);
+
+    // The block above the parts survives.
+    workers.sort_by_key(|worker| !worker.run(&["--offline", "block", "stat", &root]).status.success());
+    let lost = workers.pop().unwrap();
+    let peer = lost.peer.clone();
+    lost.kill();
+    run(&master, &format!("cluster remove {peer} --force"));
+
+    let copies = || run(&master, "cluster usage")["members"][1]["roots"].as_u64();
+    let before = copies();
+    let others = ["x", "y"].map(|name| worker(&master, name, SMALL));
+    run(&master, &format!("cluster drain {}", workers[0].peer));
+    until("parts have moved", || copies() < before && used(&others) > 2 * MIB);
+    await_reclaiming(&workers[0]);
+
+    run(&master, "dataset rm big@1");
+    until("the space returns", || used(&workers) + used(&others) < MIB);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_version_follows_its_workers_into_a_new_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let (master, workers) = cluster(folder.path(), 3);
+    let id = text(&push_dataset(&master, &folder.path().join("files"))["id"]);
+    status_with(&master, &id, 2);
+    workers.iter().for_each(|worker| drop(run(worker, "dataset log big")));
+    master.kill();
+
+    let master = founder(&folder.path().join("new"), &[]);
+    let mut returned = Vec::new();
+    for (number, old) in workers.into_iter().enumerate() {
+        run(&old, "cluster leave --force");
+        old.stop();
+        returned.push(worker(&master, &format!("w{number}"), &[]));
+    }
+
+    until("the version is back", || master.run(&["dataset", "log", "big"]).status.success());
+    run(&master, &format!("dataset pull big -o {}", folder.path().join("pulled").display()));
+    assert_eq!(std::fs::read_dir(folder.path().join("pulled")).unwrap().count(), 80);
 }

@@ -31,8 +31,12 @@ fn missed_events_are_noticed_within_a_batch() {
     assert!(batch(first, &mut events).is_none());
 }
 
-/// The one pin.
-const PIN: PinId = PinId([0; 32]);
+/// The one pin. Eight zeros after the first byte would put it outside the default pool's range.
+const PIN: PinId = {
+    let mut id = [1; 32];
+    id[0] = 0;
+    PinId(id)
+};
 
 fn group() -> Group {
     Group::of(&PIN)
