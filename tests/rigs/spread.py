@@ -95,7 +95,7 @@ class Run:
 
     def steps(self) -> list[Callable[[], str]]:
         writes = [self.found, self.write_input, self.interrupt_push, self.continue_push, self.wipe_worker, self.repair]
-        reads = [self.get, self.read_by_gateway, self.read_by_kubo]
+        reads = [self.get, self.read_by_gateway, self.read_by_rpc, self.read_by_kubo]
         jobs = [self.run_job] if self.is_folder else []
         return [*writes, *reads, *jobs, self.change_input, self.push_change, self.remove_first, self.get, self.remove_rest]
 
@@ -175,6 +175,10 @@ class Run:
         requests = [f"url = http://{GATEWAY}/ipfs/{self.roots[-1]}{path}\noutput = output{path}\n" for path in self.sums]
         (self.folder / "requests").write_text("".join(requests).replace("/\n", "\n"))
         self.run("curl", "-fsS", "--fail-early", "--create-dirs", "--config", "requests")
+        return self.compare_output()
+
+    def read_by_rpc(self) -> str:
+        self.run(KUBO, "--api", f"/ip4/{API.replace(':', '/tcp/')}", "get", "--progress=false", "-o", "output", self.roots[-1])
         return self.compare_output()
 
     def read_by_kubo(self) -> str:

@@ -191,7 +191,7 @@ impl<R: Remote> Kademlia<R> {
             MessageType::AddProvider | MessageType::PutValue if !self.may_see(&from, key) => {
                 return Err("a private node keeps no records of outsiders".into());
             }
-            MessageType::GetProviders => answer.provider_peers = self.providers(key),
+            MessageType::GetProviders => answer.provider_peers = self.providers(key, from),
             MessageType::AddProvider => {
                 for (provider, addrs) in wire::peers(&request.provider_peers).filter(|(peer, _)| *peer == from) {
                     let addrs = self.remote.admitted(addrs);
@@ -228,7 +228,9 @@ impl<R: Remote> Kademlia<R> {
         (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
     }
 
-    fn providers(&self, key: &[u8]) -> Vec<wire::Peer> {
+    /// The providers of `key` other than `asker`. A Kubo that finds itself waits for its own answer to every later want
+    /// of that Bitswap session, and asks further peers only once a minute.
+    fn providers(&self, key: &[u8], asker: PeerId) -> Vec<wire::Peer> {
         let records = self.records.providers().of(key, time::unix_ms());
         let named = |(peer, addrs): (PeerId, Vec<Multiaddr>)| {
             if peer == self.local || addrs.is_empty() {
@@ -243,7 +245,7 @@ impl<R: Remote> Kademlia<R> {
             let addrs = address::fitting(known);
             (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
         };
-        records.into_iter().filter_map(named).collect()
+        records.into_iter().filter(|(peer, _)| *peer != asker).filter_map(named).collect()
     }
 
     /// Sends messages to a server, and records in the routing table whether it answers.

@@ -113,6 +113,21 @@ async fn answers_have_the_addresses_that_browsers_need() {
 }
 
 #[tokio::test]
+async fn a_provider_is_not_named_to_itself() {
+    let server = Node::new().await;
+    let dht = server.net.dht().dhts[0].clone();
+    let provider = PeerId::random();
+    let mut record = wire::request(MessageType::AddProvider, b"key");
+    record.provider_peers.push(wire::peer(provider, &[at(7)]));
+    dht.answer(provider, &record).unwrap();
+
+    let request = wire::request(MessageType::GetProviders, b"key");
+    let named_to = |asker: PeerId| dht.answer(asker, &request).unwrap().unwrap().provider_peers.len();
+    assert_eq!(named_to(PeerId::random()), 1);
+    assert_eq!(named_to(provider), 0);
+}
+
+#[tokio::test]
 async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
     let provider = wire::peer(PeerId::random(), &[at(7)]);
     let answers = [((MessageType::GetProviders, b"key".to_vec()), providers([provider]))];
