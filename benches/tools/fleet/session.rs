@@ -23,10 +23,11 @@ use tokio::{
 use super::{Fail, Fleet, Worker, lock};
 
 const CAPACITY: u32 = 2;
-/// These four are as in a real worker.
+/// These five are as in a real worker.
 const PREFETCHES: &str = "#ipfs-kit.prefetch";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT: Duration = Duration::from_millis(2 * wire::BEAT_MS + 500);
+const MAX_ACK_TIMEOUT: Duration = Duration::from_secs(7);
 const RETRY: Backoff = Backoff { base: Duration::from_millis(250), max: Duration::from_secs(4) };
 
 type Attempt = (TaskId, Fence);
@@ -118,7 +119,9 @@ impl Worker {
 
         let mut beats = interval(Duration::from_millis(wire::BEAT_MS));
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silence = pin!(sleep(ACK_TIMEOUT));
+        let ack_timeout =
+            || MAX_ACK_TIMEOUT.min(ACK_TIMEOUT + Duration::from_millis(self.fleet.counts().workers as u64));
+        let mut silence = pin!(sleep(ack_timeout()));
         let mut seq = 0;
         loop {
             let up = tokio::select! {
@@ -129,7 +132,7 @@ impl Worker {
                 }
                 down = downs.next() => {
                     if matches!(down, Some(ToWorker::BeatAck { .. })) {
-                        silence.set(sleep(ACK_TIMEOUT));
+                        silence.set(sleep(ack_timeout()));
                         self.fleet.counts().open += usize::from(open.is_none());
                         open.get_or_insert_with(|| Open(&self.fleet));
                     }

@@ -6,7 +6,7 @@ use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{timeout, timeout_at};
 
 use super::{
-    MAX_FRAME_BYTES, PROTOCOL, REVIEW, RosterFeed, SILENCE,
+    DELAY_PER_MEMBER, MAX_FRAME_BYTES, PROTOCOL, REVIEW, RosterFeed, SILENCE,
     roster::{Opening, Roster},
 };
 use crate::base::{PeerId, backoff::Backoff, cbor, frame, random, time};
@@ -64,7 +64,9 @@ async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
 
 async fn receive_updates(feed: &RosterFeed, mut roster: Arc<Roster>, mut reader: impl AsyncRead + Unpin) -> Option<()> {
     loop {
-        let length = timeout(SILENCE, frame::read_length(&mut reader, MAX_FRAME_BYTES)).await.ok()?.ok()??;
+        let delayed_for = if feed.link.master.is_some() { 0 } else { roster.members.len() as u32 };
+        let silence = SILENCE + DELAY_PER_MEMBER * delayed_for;
+        let length = timeout(silence, frame::read_length(&mut reader, MAX_FRAME_BYTES)).await.ok()?.ok()??;
         let limit = SILENCE + frame::transfer_time(length);
         let body = timeout(limit, frame::read_body(&mut reader, length)).await.ok()?.ok()?;
 

@@ -27,6 +27,9 @@ const PROTOCOL: &str = "/ipfs-kit/roster/1.0.0";
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// A stream ends after this time without a frame.
 const SILENCE: Duration = Duration::from_secs(6);
+/// For each member, an unchanged roster is repeated this much later to workers and leechers, and they wait as much longer.
+/// A master thus sends at most 200 such frames a second.
+const DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 /// How often leechers that have gone are dropped, and masters repeat the others to the leader.
 const REVIEW: Duration = Duration::from_secs(60);
 const MAX_FRAME_BYTES: usize = 4 << 20;

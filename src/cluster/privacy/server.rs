@@ -6,7 +6,7 @@ use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::timeout;
 
 use super::{
-    Confirmed, HEARTBEAT, MAX_FRAME_BYTES, PROTOCOL, RosterFeed, SILENCE,
+    Confirmed, DELAY_PER_MEMBER, HEARTBEAT, MAX_FRAME_BYTES, PROTOCOL, RosterFeed, SILENCE,
     roster::{Opening, Roster},
 };
 use crate::base::{PeerId, Role, frame};
@@ -71,8 +71,14 @@ async fn send_updates(feed: &RosterFeed, opening: &Opening, mut writer: impl Asy
         let step = step.filter(|step| known.is_some_and(|known| known.digest == step.from_digest));
         let update = step.map_or_else(|| Arc::new(roster.since(known)), |step| step.update);
         timeout(frame::transfer_time(MAX_FRAME_BYTES), frame::write(&mut writer, &*update)).await.ok()?.ok()?;
-        sent = Some(roster);
 
+        if opening.certificate.role != Role::Master {
+            let is_news =
+                |latest: &Option<Confirmed>| latest.as_ref().is_none_or(|latest| latest.roster.digest != roster.digest);
+            let delay = DELAY_PER_MEMBER * roster.members.len() as u32;
+            let _ = timeout(delay, feed.latest.subscribe().wait_for(is_news)).await;
+        }
+        sent = Some(roster);
         timeout(SILENCE, latest.changed()).await.ok()?.ok()?;
     }
 }

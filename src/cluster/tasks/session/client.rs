@@ -37,6 +37,9 @@ use crate::store::Kv;
 const OPEN_LIMIT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
+/// It is a millisecond longer for each member, up to this. The bursts of a large cluster delay its leader's answers, and
+/// thousands of new sessions would delay them more. A new leader ends the session at once all the same.
+const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
 /// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
 const RETRY: Backoff = Backoff { base: Duration::from_millis(40), max: Duration::from_millis(500) };
 /// The same while a connected master keeps failing to answer: it may be overloaded, and new sessions add to that.
@@ -425,7 +428,8 @@ async fn serve(
                     tracing::error!("a write has hung for a minute, so this node's tasks run elsewhere: check the disk");
                     break;
                 }
-                if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
+                let members = worker.link.net.filter().admitted().peers.len() as u64;
+                if boot_ms().saturating_sub(last_ack) > MAX_ACK_TIMEOUT_MS.min(ACK_TIMEOUT_MS + members) {
                     tracing::info!("the master does not respond; connecting to another one");
                     return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
                 }
