@@ -610,6 +610,21 @@ export interface components {
       /** Tasks that have failed or timed out */
       failed: number
     }
+    /** A node of a tree. */
+    EntryReply: {
+      cid: string
+      /** The recorded permission bits */
+      mode?: number | null
+      /** The recorded time of modification: seconds since 1970, and nanoseconds */
+      mtime?: [number, number] | null
+      name?: string
+      /** Bytes of a file, a chunk or a target */
+      size: number
+      /** Where a symbolic link leads */
+      target?: string
+      type: components['schemas']['EntryType']
+    }
+    EntryType: ('file' | 'directory' | 'symlink') | 'unknown'
     /** The JSON body of an error response. */
     ErrorBody: {
       /** Kubo's error code: 0 for a failure, 1 for a client error. */
@@ -772,7 +787,7 @@ export interface components {
       Key: components['schemas']['CidLink'] | null
     }
     HeldRoot: {
-      /** The members that have it or are to have it */
+      /** The members that have it or are to have it; with `parts`, those of the weakest part */
       copies: components['schemas']['CopyReply'][]
       /** Its holds */
       holds: components['schemas']['ClusterHold'][]
@@ -783,6 +798,8 @@ export interface components {
        * @default []
        */
       notes: string[]
+      /** The number of parts in which the CID is kept; null if members keep it whole */
+      parts: number | null
       /**
        * The buckets on which every complete copy depends
        * @default []
@@ -861,6 +878,25 @@ export interface components {
       BlockBytesCount: number
       /** Number of blocks, repeated ones counted each time. */
       BlockCount: number
+    }
+    /** Everything that determines CIDs: the options of the request, with the node's defaults. */
+    ImportTerms: {
+      chunker: string
+      cid_version: number
+      /** Whether that counts a directory's block, or only its names and CIDs; null if the size does not count */
+      hamt_counts_block: boolean | null
+      hamt_fanout: number
+      hamt_threshold_bytes: number
+      /** Code of the hash function */
+      hash: number
+      inline_limit: number | null
+      max_directory_links: number
+      max_file_links: number
+      mode: number | null
+      mtime: number | null
+      mtime_nsecs: number | null
+      raw_leaves: boolean
+      trickle: boolean
     }
     /** Content of which blocks are missing. */
     Incomplete: {
@@ -1377,7 +1413,7 @@ export interface components {
       disk_total: number | null
       /** Peer ID of the member */
       peer: string
-      /** Its complete copies */
+      /** Its complete copies of pins and of their parts */
       roots: number
       /** `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted */
       state: string
@@ -1705,6 +1741,25 @@ export interface components {
     PackedBundle: {
       /** CID of the bundle, for a job's `program` */
       cid: string
+    }
+    /** The parts in which a large pin is kept. */
+    PartsReply: {
+      /** Files and folders with data in those parts, the fewest copies first; not looked up while waiting */
+      at_risk: components['schemas']['PathAtRisk'][]
+      /** Parts with fewer copies than the pin's target */
+      lacking: number
+      /** Members with a complete copy of any part */
+      members: number
+      /** Whether more paths are at risk than are listed */
+      more_at_risk: boolean
+      /** Number of parts */
+      total: number
+    }
+    PathAtRisk: {
+      /** Complete copies of its weakest part, on members that can be reached */
+      copies: number
+      /** Path below the root; `/` is the root itself */
+      path: string
     }
     /** `resolve`. */
     PathReply: {
@@ -2176,7 +2231,7 @@ export interface components {
       cid: string
       /** How many copies are complete, on members that can be reached */
       complete: number
-      /** The members that hold it or are to hold it */
+      /** The members that hold it or are to hold it; for a pin in parts, those of its weakest part */
       copies: components['schemas']['CopyReply'][]
       /**
        * The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
@@ -2190,6 +2245,8 @@ export interface components {
        * @default []
        */
       notes: string[]
+      /** Only for a large pin, which is spread over members */
+      parts?: components['schemas']['PartsReply'] | null
       /** Whether at least the minimum of copies is complete */
       replicated: boolean
       /**
@@ -2912,6 +2969,21 @@ export interface components {
       error: string
       /** Peer ID of the member */
       peer: string
+    }
+    UploadReply: {
+      id: string
+      /** Set if only the cluster has the content: the owner of a pin that keeps it for a day */
+      lease_owner: string | null
+      /** CIDs of the blocks to send next; empty when the upload is complete */
+      wanted: string[]
+      warnings: string[]
+    }
+    UploadTerms: {
+      import: components['schemas']['ImportTerms']
+      /** Whether the node is a master or a worker */
+      member: boolean
+      /** If the content would pass through in parts: the most bytes that the cluster can keep */
+      room: number | null
     }
     /** The bytes that the cluster keeps. */
     UsageReply: {
@@ -6066,6 +6138,34 @@ export interface components {
         request: unknown
         json: components['schemas']['DoctorReply']
       }
+      /** Describe files, folders and symbolic links */
+      'POST /api/v2/entries': {
+        request: {
+          query?: {
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Time limit for each missing block */
+            timeout?: string
+          }
+          body: {
+            /** A CID, a name or a path */
+            path: string
+            /** Which nodes at the path are described. */
+            select:
+              | 'itself'
+              | 'all'
+              | 'links'
+              | {
+                  name: string
+                }
+              | {
+                  cids: string[]
+                }
+              | 'chunks'
+          }
+        }
+        line: components['schemas']['EntryReply']
+      }
       /** Follow the node's events */
       'GET /api/v2/events': {
         request: {
@@ -7527,6 +7627,118 @@ export interface components {
           }
         }
         json: components['schemas']['TierStatus']
+      }
+      /** Begin an incremental upload */
+      'POST /api/v2/uploads': {
+        request: {
+          query: {
+            /** The CID of its root */
+            arg: string
+          }
+          /** What an upload is for. */
+          body: {
+            /**
+             * CID of an earlier upload of the same files
+             * @default null
+             */
+            base?: string | null
+            /**
+             * Size of the content
+             * @default 0
+             */
+            bytes?: number
+            /**
+             * Whether it may go to the cluster without staying on this node
+             * @default false
+             */
+            cluster?: boolean
+            /**
+             * Number of copies there
+             * @default null
+             */
+            copies?: number | null
+            /**
+             * Their maximum
+             * @default null
+             */
+            max_copies?: number | null
+            /**
+             * Their minimum
+             * @default null
+             */
+            min_copies?: number | null
+            /**
+             * Name of its root, for `to-files`
+             * @default
+             */
+            name?: string
+            /**
+             * `dataset:NAME` or `model:NAME`, if it will be pushed
+             * @default null
+             */
+            version_of?: string | null
+          }
+        }
+        json: components['schemas']['UploadReply']
+      }
+      /** Send the blocks that an upload wants */
+      'POST /api/v2/uploads/blocks': {
+        request: {
+          query: {
+            /** `id` of the last reply */
+            id: string
+          }
+        }
+        json: components['schemas']['UploadReply']
+      }
+      /** Ask how to build and send a DAG */
+      'POST /api/v2/uploads/terms': {
+        request: {
+          /** What an upload is for. */
+          body: {
+            /**
+             * CID of an earlier upload of the same files
+             * @default null
+             */
+            base?: string | null
+            /**
+             * Size of the content
+             * @default 0
+             */
+            bytes?: number
+            /**
+             * Whether it may go to the cluster without staying on this node
+             * @default false
+             */
+            cluster?: boolean
+            /**
+             * Number of copies there
+             * @default null
+             */
+            copies?: number | null
+            /**
+             * Their maximum
+             * @default null
+             */
+            max_copies?: number | null
+            /**
+             * Their minimum
+             * @default null
+             */
+            min_copies?: number | null
+            /**
+             * Name of its root, for `to-files`
+             * @default
+             */
+            name?: string
+            /**
+             * `dataset:NAME` or `model:NAME`, if it will be pushed
+             * @default null
+             */
+            version_of?: string | null
+          }
+        }
+        json: components['schemas']['UploadTerms']
       }
       /** List the blocks that the node waits for */
       'GET /api/v2/waits': {
