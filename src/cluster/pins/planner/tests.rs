@@ -180,6 +180,18 @@ fn a_growing_cluster_stays_even_and_copies_little_more_than_it_must() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn a_thousand_workers_share_100_terabytes_evenly() {
+    let mut world = World::new(1_000, GROUPS);
+    world.pin(1, 372_529, 256 * MIB);
+    world.settle();
+
+    let excess = (world.fullest_over_mean() - 1.0) * 100.0;
+    println!("the fullest worker is {excess:.1} % above the mean");
+    assert!(excess < 10.0);
+}
+
+#[test]
 fn five_of_six_small_workers_keep_two_copies_of_what_nearly_fills_them() {
     for seed in 0..16 {
         let mut world = World { capacity: 240 * MIB, ..World::new(6, GROUPS) };
