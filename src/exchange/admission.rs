@@ -22,7 +22,7 @@ impl Inner {
     /// Lets the DHT and the routers see a CID, if the session asks outsiders.
     pub(super) fn disclose(&self, session: SessionId, cid: &Cid) -> Option<Disclosure> {
         let asks_outside = self.fetching().client.asks_outside(session);
-        asks_outside.then(|| self.net.filter().disclose(&cid.hash().to_bytes()))
+        asks_outside.then(|| self.net.filter().disclose_search(&cid.hash().to_bytes()))
     }
 
     pub(super) fn serves(&self, peer: &PeerId) -> bool {

@@ -38,12 +38,21 @@ impl Admitted {
     }
 }
 
+/// What outsiders may see of a disclosed key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Extent {
+    /// That this node looks for its providers.
+    Search,
+    /// Every request about it, and its records.
+    All,
+}
+
 /// See the module. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerFilter {
     admitted: watch::Sender<Admitted>,
     /// The DHT keys that outsiders may see, each with the number of its [`Disclosure`]s.
-    disclosed: Arc<Mutex<HashMap<Vec<u8>, usize>>>,
+    disclosed: Arc<Mutex<HashMap<(Extent, Vec<u8>), usize>>>,
 }
 
 impl PeerFilter {
@@ -73,16 +82,30 @@ impl PeerFilter {
 
     /// Lets outsiders see a key of the DHT until the result is dropped.
     pub fn disclose(&self, key: &[u8]) -> Disclosure {
-        *self.disclosed().entry(key.to_vec()).or_default() += 1;
-        Disclosure { filter: self.clone(), key: key.to_vec() }
+        self.add_disclosure((Extent::All, key.to_vec()))
+    }
+
+    /// As [`PeerFilter::disclose`], for a search only. The content may be announced before that search has ended.
+    pub fn disclose_search(&self, key: &[u8]) -> Disclosure {
+        self.add_disclosure((Extent::Search, key.to_vec()))
+    }
+
+    fn add_disclosure(&self, key: (Extent, Vec<u8>)) -> Disclosure {
+        *self.disclosed().entry(key.clone()).or_default() += 1;
+        Disclosure { filter: self.clone(), key }
+    }
+
+    /// Whether `peer` may be asked for the providers of a key.
+    pub fn may_search(&self, peer: &PeerId, key: &[u8]) -> bool {
+        self.may_see_key(peer, key) || self.disclosed().contains_key(&(Extent::Search, key.to_vec()))
     }
 
     /// Whether `peer` may be sent a key of the DHT, and the records under it.
     pub fn may_see_key(&self, peer: &PeerId, key: &[u8]) -> bool {
-        self.admitted().to_content(peer) || self.disclosed().contains_key(key)
+        self.admitted().to_content(peer) || self.disclosed().contains_key(&(Extent::All, key.to_vec()))
     }
 
-    fn disclosed(&self) -> MutexGuard<'_, HashMap<Vec<u8>, usize>> {
+    fn disclosed(&self) -> MutexGuard<'_, HashMap<(Extent, Vec<u8>), usize>> {
         self.disclosed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -91,7 +114,7 @@ impl PeerFilter {
 #[must_use]
 pub(crate) struct Disclosure {
     filter: PeerFilter,
-    key: Vec<u8>,
+    key: (Extent, Vec<u8>),
 }
 
 impl Drop for Disclosure {
@@ -121,6 +144,8 @@ mod tests {
         assert!(!filter.may_see_key(&outsider, b"other"));
 
         drop(second);
+        let _search = filter.disclose_search(b"key");
+        assert!(filter.may_search(&outsider, b"key"));
         assert!(!filter.may_see_key(&outsider, b"key"));
     }
 }

@@ -144,6 +144,12 @@ impl<R: Remote> Kademlia<R> {
         self.remote.filter().is_none_or(|filter| filter.may_see_key(peer, key)) || key == self.local.to_bytes()
     }
 
+    fn may_send(&self, peer: &PeerId, message: &Message) -> bool {
+        let is_search = message.r#type == i32::from(MessageType::GetProviders);
+        self.may_see(peer, &message.key)
+            || is_search && self.remote.filter().is_some_and(|filter| filter.may_search(peer, &message.key))
+    }
+
     pub(super) fn disclose(&self, key: &[u8]) -> Option<Disclosure> {
         self.remote.filter().map(|filter| filter.disclose(key))
     }
@@ -251,7 +257,7 @@ impl<R: Remote> Kademlia<R> {
     /// Sends messages to a server, and records in the routing table whether it answers.
     pub(super) fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
-            if !messages.iter().all(|message| self.may_see(&peer, &message.key)) {
+            if !messages.iter().all(|message| self.may_send(&peer, message)) {
                 return Err(NetError::Closed { peer });
             }
 
@@ -302,7 +308,7 @@ impl<R: Remote> Kademlia<R> {
     ) -> Lookup {
         let target = kad_id(&request.key);
         let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
-        let may_ask = |peer: &PeerId| self.may_see(peer, &request.key);
+        let may_ask = |peer: &PeerId| self.may_send(peer, &request);
         let mut lookup = Lookup::new(target, self.local, seeds.filter(may_ask), Params::default());
         let mut in_flight = FuturesUnordered::new();
         loop {

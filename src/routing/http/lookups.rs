@@ -19,7 +19,7 @@ impl HttpRouting {
     /// The routers that may be told a CID.
     fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = &Arc<Router>> {
         let key = cid.hash().to_bytes();
-        self.routers().iter().filter(move |router| self.0.net.filter().may_see_key(&router.endpoint.id(), &key))
+        self.routers().iter().filter(move |router| self.0.net.filter().may_search(&router.endpoint.id(), &key))
     }
 
     /// The providers that the routers name. A peer may have several records.
