@@ -33,6 +33,7 @@ fn states(master: &Daemon) -> Option<States> {
 }
 
 /// Polls the states, which takes the master a while.
+#[allow(clippy::disallowed_methods, reason = "the pause between two polls")]
 fn states_when(master: &Daemon, what: &str, mut wanted: impl FnMut(&States) -> bool) -> States {
     within(TIMEOUT, what, || {
         std::thread::sleep(Duration::from_secs(1));

@@ -79,7 +79,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
 
     // A file is kept by the pin, and cannot be taken from it.
     let inner = text(&run(&master, &format!("files stat /ipfs/{first}/deep/large"))["cid"]);
-    assert_eq!(column(&run(&master, &format!("why {inner}"))["cluster"], "inside"), [first.clone()]);
+    assert_eq!(column(&run(&master, &format!("why {inner}"))["cluster"], "inside"), [first.as_str()]);
     let small = text(&run(&master, &format!("files stat /ipfs/{first}/f03"))["cid"]);
     until("`why` names the holders of a file's own part", || {
         let named = column(&run(&master, &format!("why {small}"))["cluster"][0]["copies"], "peer");
@@ -105,7 +105,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     lost.kill();
     let at_risk = column(&status_with(&master, &second, 1)["parts"]["at_risk"], "path");
     assert!(at_risk.iter().any(|path| names.contains(&path[1..].to_owned())), "{at_risk:?}");
-    assert_eq!(listed(&master, "--state under-replicated"), [second.clone()]);
+    assert_eq!(listed(&master, "--state under-replicated"), [second.as_str()]);
     master.status_when("one pin lacks copies", |status| status.to_string().contains("1 pin"));
 
     run(&master, &format!("cluster remove {peer} --force"));
