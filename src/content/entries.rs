@@ -114,7 +114,7 @@ async fn send_chunks(source: &BlockSource, root: Cid, sender: &Sender<TreeEntry>
             }
 
             size = file.data.len() as u64;
-            walk.follow_noted(file.children.into_iter())?;
+            walk.follow_noted(file.children)?;
         }
 
         if size > 0 {

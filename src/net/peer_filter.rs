@@ -47,12 +47,14 @@ enum Extent {
     All,
 }
 
+type DisclosedKey = (Extent, Vec<u8>);
+
 /// See the module. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerFilter {
     admitted: watch::Sender<Admitted>,
     /// The DHT keys that outsiders may see, each with the number of its [`Disclosure`]s.
-    disclosed: Arc<Mutex<HashMap<(Extent, Vec<u8>), usize>>>,
+    disclosed: Arc<Mutex<HashMap<DisclosedKey, usize>>>,
 }
 
 impl PeerFilter {
@@ -90,7 +92,7 @@ impl PeerFilter {
         self.add_disclosure((Extent::Search, key.to_vec()))
     }
 
-    fn add_disclosure(&self, key: (Extent, Vec<u8>)) -> Disclosure {
+    fn add_disclosure(&self, key: DisclosedKey) -> Disclosure {
         *self.disclosed().entry(key.clone()).or_default() += 1;
         Disclosure { filter: self.clone(), key }
     }
@@ -105,7 +107,7 @@ impl PeerFilter {
         self.admitted().to_content(peer) || self.disclosed().contains_key(&(Extent::All, key.to_vec()))
     }
 
-    fn disclosed(&self) -> MutexGuard<'_, HashMap<(Extent, Vec<u8>), usize>> {
+    fn disclosed(&self) -> MutexGuard<'_, HashMap<DisclosedKey, usize>> {
         self.disclosed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -114,7 +116,7 @@ impl PeerFilter {
 #[must_use]
 pub(crate) struct Disclosure {
     filter: PeerFilter,
-    key: (Extent, Vec<u8>),
+    key: DisclosedKey,
 }
 
 impl Drop for Disclosure {
