@@ -1,4 +1,4 @@
-//! The blocks behind the [parts](crate::dag::parts) of a large node: their manifests, and the paths that they hold.
+//! The blocks behind the [`parts`] of a large node: their manifests, and the paths that they hold.
 
 use bytes::Bytes;
 
