@@ -125,6 +125,8 @@ impl Printed {
         for (command, table) in &self.tables {
             let seen = self.seen.get(command);
             let absent = table.keys().filter(|key| !seen.is_some_and(|seen| seen.contains_key(*key)));
+            // Only a spread pin has these, and `pinning::spread` checks them.
+            let absent = absent.filter(|key| !(command.starts_with("cluster pin ") && key.contains("parts.")));
             out.extend(absent.map(|key| format!("{command}: {key}")));
         }
         out

@@ -63,7 +63,7 @@ fn reader(members: &[Daemon]) -> Daemon {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn versions_share_their_parts_and_outlast_a_lost_worker() {
     let folder = tempfile::tempdir().unwrap();
     let (master, mut workers) = cluster(folder.path(), 5);
@@ -103,7 +103,10 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     let lost = workers.pop().unwrap();
     let peer = lost.peer.clone();
     lost.kill();
-    let at_risk = column(&status_with(&master, &second, 1)["parts"]["at_risk"], "path");
+    let parts = status_with(&master, &second, 1)["parts"].clone();
+    assert!(parts["lacking"].as_u64() > Some(0) && parts["more_at_risk"].is_boolean(), "{parts}");
+    assert_eq!(parts["at_risk"][0]["copies"], 1);
+    let at_risk = column(&parts["at_risk"], "path");
     assert!(at_risk.iter().any(|path| names.contains(&path[1..].to_owned())), "{at_risk:?}");
     assert_eq!(listed(&master, "--state under-replicated"), [second.as_str()]);
     master.status_when("one pin lacks copies", |status| status.to_string().contains("1 pin"));
