@@ -50,7 +50,6 @@ COLUMNS = {
     "unfinished": "backlog: not completed",
     "busy_memory": "backlog: memory, MiB",
 }
-COMPLETED = 'cluster_task_duration_seconds_count{state="completed"}'
 
 Figures = dict[str, float]
 
@@ -99,8 +98,8 @@ class Cluster:
         with contextlib.suppress(subprocess.TimeoutExpired):
             subprocess.run(command, stdout=subprocess.DEVNULL, timeout=max(10, 2 * WINDOW), check=False)
 
-    def submit(self, count: int, clients: int, seconds: float, **order: object) -> list[str]:
-        """The states of the tasks that were accepted in time."""
+    def submit(self, count: int, clients: int, seconds: float, key: str = "state", **order: object) -> list[str]:
+        """The states, or another key, of the tasks that were accepted in time."""
         end = time.monotonic() + seconds
 
         def client(first: int) -> list[str]:
@@ -111,7 +110,7 @@ class Cluster:
                     break
                 task = {"kind": "noop", "input": self.inputs[number % len(self.inputs)], "direct": True, **order}
                 try:
-                    states.append(post(connection, "/api/v1/tasks", task)["state"])
+                    states.append(post(connection, "/api/v1/tasks", task)[key])
                 except (OSError, RuntimeError, http.client.HTTPException) as error:
                     print(f"a submission failed: {error}", file=sys.stderr)
                     connection = self.leader.connection()
@@ -179,22 +178,25 @@ def real(cluster: Cluster, count: int) -> Figures:
 def backlog(cluster: Cluster, fleet: Fleet, count: int, idle: float) -> Figures:
     """Fills every slot and the queue, restarts workers, and then lets the tasks end."""
     wanted = SLOTS * count + TASKS
-    earlier = total(cluster.leader, COMPLETED)
     figures: Figures = {}
+    accepted: list[str] = []
 
     def work() -> float:
         fleet.ask("pause")
-        cluster.submit(wanted, BACKLOG_CLIENTS, 3 * WINDOW, params={"ms": "20"}, timeout_ms=600_000)
+        tasks = cluster.submit(wanted, BACKLOG_CLIENTS, 9 * WINDOW, "id", params={"ms": "20"}, timeout_ms=600_000)
+        accepted.extend(tasks)
         figures["busy_memory"] = memory(cluster.leader) / 2**20
 
         fleet.ask(f"restart {max(1, count // 20)}")
         fleet.ask("resume")
-        wait_until(lambda: total(cluster.leader, "cluster_tasks_open") == 0, 15 + WINDOW)
-        done = total(cluster.leader, COMPLETED) - earlier
-        figures["unfinished"] = wanted - done
-        return done
+        wait_until(lambda: total(cluster.leader, "cluster_tasks_open") == 0, 15 + 6 * WINDOW)
+        return len(accepted) - total(cluster.leader, "cluster_tasks_open")
 
     figures["backlog"], _ = cluster.cost(idle, work)
+
+    # By their records: the metrics of ended tasks skip some in a burst.
+    states = [cluster.leader.get(f"/api/v1/tasks/status?id={task}")["state"] for task in accepted]
+    figures["unfinished"] = wanted - states.count("completed")
     return figures
 
 
