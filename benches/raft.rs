@@ -35,13 +35,25 @@ struct LocalLink {
 }
 
 impl Link for LocalLink {
-    fn open(&self, to: MasterInfo, kind: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>> {
+    fn open(
+        &self,
+        to: MasterInfo,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<BoxDuplex, String>> {
         let (me, listeners) = (self.me, self.listeners.clone());
         Box::pin(async move {
-            let listener = listeners.lock().unwrap().get(&(to.peer, kind)).cloned().ok_or("no listener")?;
+            let listener = listeners
+                .lock()
+                .unwrap()
+                .get(&(to.peer, kind))
+                .cloned()
+                .ok_or("no listener")?;
             let (near, far) = io::duplex(256 * 1024);
             let stream: BoxDuplex = Box::new(far.compat());
-            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "the listener has closed")?;
+            listener
+                .send(InboundStream { peer: me, stream })
+                .await
+                .map_err(|_| "the listener has closed")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }
@@ -53,23 +65,46 @@ impl Link for LocalLink {
     }
 }
 
-async fn master(dir: &Path, n: u8, listeners: &Listeners, tasks: &Tasks) -> (Raft, NodeId, MasterInfo) {
+async fn master(
+    dir: &Path,
+    n: u8,
+    listeners: &Listeners,
+    tasks: &Tasks,
+) -> (Raft, NodeId, MasterInfo) {
     let repo = Repo::open(&dir.join(n.to_string()), StoreOptions::default()).unwrap();
     let key = repo.keypair().public();
     let (node, peer) = (NodeId::new(1, n.into()), key.to_peer_id());
     let cluster = ClusterKey::from_seed([9; 32]);
-    let subject = Subject { peer_key: key, node: Some(node), role: Role::Master, epoch: 1 };
-    let authorise = CertifiedMasters { cluster: cluster.id(), certificate: cluster.certify(subject, 0) };
+    let subject = Subject {
+        peer_key: key,
+        node: Some(node),
+        role: Role::Master,
+        epoch: 1,
+    };
+    let authorise = CertifiedMasters {
+        cluster: cluster.id(),
+        certificate: cluster.certify(subject, 0),
+    };
     let options = RaftOptions {
         node,
         repo,
-        link: Arc::new(LocalLink { me: peer, listeners: listeners.clone() }),
+        link: Arc::new(LocalLink {
+            me: peer,
+            listeners: listeners.clone(),
+        }),
         timing: Timing::LAN,
         snapshots: SnapshotPolicy::default(),
         authorise: Arc::new(authorise),
     };
     let raft = Raft::start(options, tasks).await.unwrap();
-    (raft, node, MasterInfo { peer, addrs: vec![] })
+    (
+        raft,
+        node,
+        MasterInfo {
+            peer,
+            addrs: vec![],
+        },
+    )
 }
 
 async fn measure(raft: &Raft, clients: usize, length: Duration) {
@@ -80,7 +115,11 @@ async fn measure(raft: &Raft, clients: usize, length: Duration) {
             let mut times = Vec::new();
             while Instant::now() < end {
                 let start = Instant::now();
-                raft.propose(vec![Request::once(Command::Noop { payload: vec![7; 256] })]).await.unwrap();
+                raft.propose(vec![Request::once(Command::Noop {
+                    payload: vec![7; 256],
+                })])
+                .await
+                .unwrap();
                 times.push(start.elapsed().as_micros());
             }
             times
@@ -91,12 +130,20 @@ async fn measure(raft: &Raft, clients: usize, length: Duration) {
     times.sort_unstable();
     let rate = times.len() as f64 / length.as_secs_f64();
     let at = |q: f64| times[((times.len() - 1) as f64 * q) as usize];
-    println!("{clients:4} clients: {rate:8.0} commands/s, p50 {} us, p99 {} us, max {} us", at(0.5), at(0.99), at(1.0));
+    println!(
+        "{clients:4} clients: {rate:8.0} commands/s, p50 {} us, p99 {} us, max {} us",
+        at(0.5),
+        at(0.99),
+        at(1.0)
+    );
 }
 
 #[tokio::main]
 async fn main() {
-    let seconds = std::env::args().filter_map(|a| a.parse().ok()).next_back().unwrap_or(5);
+    let seconds = std::env::args()
+        .filter_map(|a| a.parse().ok())
+        .next_back()
+        .unwrap_or(5);
     let dir = tempfile::tempdir().unwrap();
     let (tasks, listeners) = (Tasks::new(), Listeners::default());
     let (first, _, me) = master(dir.path(), 1, &listeners, &tasks).await;
@@ -108,7 +155,10 @@ async fn main() {
         first.add_learner(node, info).await.unwrap();
         others.push((raft, node));
     }
-    first.promote(others.iter().map(|(_, node)| *node).collect()).await.unwrap();
+    first
+        .promote(others.iter().map(|(_, node)| *node).collect())
+        .await
+        .unwrap();
     for clients in [1, 64, 256] {
         measure(&first, clients, Duration::from_secs(seconds)).await;
     }

@@ -17,8 +17,12 @@ fn main() {
 fn repo() -> (tempfile::TempDir, Repo, Runtime) {
     // In the target directory's file system, not in tmpfs.
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder can be made");
-    let repo = Repo::open(&dir.path().join("repo"), StoreOptions::default()).expect("the repo opens");
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let repo =
+        Repo::open(&dir.path().join("repo"), StoreOptions::default()).expect("the repo opens");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     (dir, repo, runtime.expect("the runtime starts"))
 }
 
@@ -27,7 +31,10 @@ fn batch(block_bytes: usize) -> Vec<NewBlock> {
         .map(|_| {
             let mut data = vec![0x5a; block_bytes];
             data[..8].copy_from_slice(&random::u64().to_le_bytes());
-            NewBlock { block: Block::new(Codec::Raw, Hash::Sha2_256, data).expect("it is small"), links: vec![] }
+            NewBlock {
+                block: Block::new(Codec::Raw, Hash::Sha2_256, data).expect("it is small"),
+                links: vec![],
+            }
         })
         .collect()
 }
@@ -36,12 +43,15 @@ fn batch(block_bytes: usize) -> Vec<NewBlock> {
 #[divan::bench(args = [262_144, 1024], sample_count = 300, sample_size = 1)]
 fn put_and_sync_1_mib(bencher: Bencher<'_, '_>, block_bytes: usize) {
     let (_dir, repo, runtime) = repo();
-    bencher.counter(BytesCount::new(1u64 << 20)).with_inputs(|| batch(block_bytes)).bench_local_values(|blocks| {
-        runtime.block_on(async {
-            repo.blocks().put(blocks).await.expect("it stores");
-            repo.blocks().sync().await.expect("it syncs");
+    bencher
+        .counter(BytesCount::new(1u64 << 20))
+        .with_inputs(|| batch(block_bytes))
+        .bench_local_values(|blocks| {
+            runtime.block_on(async {
+                repo.blocks().put(blocks).await.expect("it stores");
+                repo.blocks().sync().await.expect("it syncs");
+            });
         });
-    });
 }
 
 /// One block read from the page cache.
@@ -50,17 +60,27 @@ fn get(bencher: Bencher<'_, '_>, block_bytes: usize) {
     let (_dir, repo, runtime) = repo();
     let blocks: Vec<NewBlock> = (0..16).flat_map(|_| batch(block_bytes)).collect();
     let cids: Vec<_> = blocks.iter().map(|b| *b.block.cid()).collect();
-    runtime.block_on(repo.blocks().put(blocks)).expect("it stores");
+    runtime
+        .block_on(repo.blocks().put(blocks))
+        .expect("it stores");
     let mut at = 0;
-    bencher.counter(BytesCount::new(block_bytes)).bench_local(|| {
-        at = (at + 7) % cids.len();
-        runtime.block_on(repo.blocks().get(&cids[at])).expect("it reads").expect("it is there")
-    });
+    bencher
+        .counter(BytesCount::new(block_bytes))
+        .bench_local(|| {
+            at = (at + 7) % cids.len();
+            runtime
+                .block_on(repo.blocks().get(&cids[at]))
+                .expect("it reads")
+                .expect("it is there")
+        });
 }
 
 fn append(wal: &Wal, entries: Vec<(u64, Bytes)>) {
     let (tx, rx) = mpsc::sync_channel(1);
-    wal.append(entries, Box::new(move |result| tx.send(result).expect("the caller waits")));
+    wal.append(
+        entries,
+        Box::new(move |result| tx.send(result).expect("the caller waits")),
+    );
     rx.recv().expect("the log answers").expect("it is durable");
 }
 
@@ -72,7 +92,10 @@ fn wal_append(bencher: Bencher<'_, '_>, entries: u64) {
     let entry = Bytes::from(vec![0x5a; 256]);
     let mut next = 0;
     bencher.counter(ItemsCount::new(entries)).bench_local(|| {
-        append(&wal, (next..next + entries).map(|i| (i, entry.clone())).collect());
+        append(
+            &wal,
+            (next..next + entries).map(|i| (i, entry.clone())).collect(),
+        );
         next += entries;
     });
 }

@@ -12,19 +12,33 @@ use ipfs_kit::{
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let node = Node::builder().repo(folder.path()).offline().start().await?;
+    let node = Node::builder()
+        .repo(folder.path())
+        .offline()
+        .start()
+        .await?;
     let content = node.content();
 
     let author = br#"{"name": "Ada", "born": 1815}"#.to_vec();
     let put = async |json: Vec<u8>| {
-        let cids = content.dag_put(vec![json], Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, true).await?;
+        let cids = content
+            .dag_put(
+                vec![json],
+                Codec::DagJson,
+                Codec::DagCbor,
+                Hash::Sha2_256,
+                true,
+            )
+            .await?;
         Ok::<_, Box<dyn std::error::Error>>(cids[0])
     };
     let author = put(author).await?;
     println!("the author is {author}");
 
     // A link is written as {"/": CID}, as in DAG-JSON.
-    let note = put(format!(r#"{{"title": "On engines", "authors": [{{"/": "{author}"}}]}}"#).into_bytes()).await?;
+    let note =
+        put(format!(r#"{{"title": "On engines", "authors": [{{"/": "{author}"}}]}}"#).into_bytes())
+            .await?;
     println!("the note is {note}");
 
     // The same CID in another multibase, as short as a host name wants it.
@@ -39,7 +53,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let stats: Vec<_> = content.dag_stat(vec![note]).try_collect().await?;
     if let Some(all) = stats.last() {
-        println!("{} blocks of {} bytes in all", all.unique_blocks, all.unique_bytes);
+        println!(
+            "{} blocks of {} bytes in all",
+            all.unique_blocks, all.unique_bytes
+        );
     }
 
     node.stop().await;

@@ -17,7 +17,11 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let node = Node::builder().repo(folder.path().join("repo")).offline().start().await?;
+    let node = Node::builder()
+        .repo(folder.path().join("repo"))
+        .offline()
+        .start()
+        .await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     http::serve(listener, http::router(node.clone()), node.tasks());
@@ -29,22 +33,47 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::create_dir(&tree)?;
     std::fs::write(tree.join("a.txt"), "alpha\n")?;
     std::fs::write(tree.join("b.txt"), "beta\n")?;
-    let mut options = AddOptions { pin_name: Some("letters".into()), ..AddOptions::default() };
+    let mut options = AddOptions {
+        pin_name: Some("letters".into()),
+        ..AddOptions::default()
+    };
     options.walk.recursive = true;
     let added = client.add(&tree, &options, |_| ()).await?;
-    println!("added {} of {} bytes as {}", added.name, added.size, added.cid);
+    println!(
+        "added {} of {} bytes as {}",
+        added.name, added.size, added.cid
+    );
 
     let mut listing = client.ls(std::slice::from_ref(&added.cid), true).await?;
     while let Some((_, link)) = listing.next().await? {
         println!("  {} of {} bytes", link.name, link.size);
     }
-    let bytes = client.cat(&format!("{}/b.txt", added.cid), 0, Some(4)).await?.bytes().await?;
-    println!("the first four bytes of b.txt: {}", String::from_utf8_lossy(&bytes));
+    let bytes = client
+        .cat(&format!("{}/b.txt", added.cid), 0, Some(4))
+        .await?
+        .bytes()
+        .await?;
+    println!(
+        "the first four bytes of b.txt: {}",
+        String::from_utf8_lossy(&bytes)
+    );
 
-    let note = client.add_bytes(b"from memory\n", &AddOptions { pin: false, ..AddOptions::default() }).await?;
+    let note = client
+        .add_bytes(
+            b"from memory\n",
+            &AddOptions {
+                pin: false,
+                ..AddOptions::default()
+            },
+        )
+        .await?;
     println!("and {} bytes that were no file: {}", note.size, note.cid);
 
-    let query = PinQuery { kind: "recursive".into(), names: true, ..PinQuery::default() };
+    let query = PinQuery {
+        kind: "recursive".into(),
+        names: true,
+        ..PinQuery::default()
+    };
     let mut pins = client.pins(&query).await?;
     while let Some(pin) = pins.next::<PinLine>().await? {
         println!("pinned as {}: {}", pin.name, pin.cid == added.cid);

@@ -11,22 +11,34 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let node = Node::builder().repo(folder.path()).offline().start().await?;
+    let node = Node::builder()
+        .repo(folder.path())
+        .offline()
+        .start()
+        .await?;
     // Calls on this handle wait this long for any one block.
     let content = node.content().with_timeout(Duration::from_secs(10));
 
     let lines: String = (1..=100_000).map(|i| format!("line {i}\n")).collect();
     let added = content.add_bytes(lines, AddOptions::default()).await?;
-    println!("the file has {} bytes in {} blocks", added.size, added.blocks);
+    println!(
+        "the file has {} bytes in {} blocks",
+        added.size, added.blocks
+    );
 
     // As a stream: blocks are fetched ahead and verified, and come in order.
     let pieces = content.cat(added.cid, None);
-    let count = pieces.try_fold(0, |sum, piece| std::future::ready(Ok(sum + piece.len()))).await?;
+    let count = pieces
+        .try_fold(0, |sum, piece| std::future::ready(Ok(sum + piece.len())))
+        .await?;
     println!("read {count} bytes as a stream");
 
     // A range: only the blocks it lies in are read.
     let range: Vec<_> = content.cat(added.cid, Some(0..7)).try_collect().await?;
-    println!("the first seven: {:?}", String::from_utf8_lossy(&range.concat()));
+    println!(
+        "the first seven: {:?}",
+        String::from_utf8_lossy(&range.concat())
+    );
 
     // As a file: anything that takes AsyncRead and AsyncSeek works on it.
     let mut file = content.open(added.cid).await?;
@@ -39,7 +51,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("from the middle on: {:?}", next.next_line().await?);
 
     let absent: Cid = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG".parse()?;
-    println!("it is here: {}; another is: {}", content.exists(added.cid).await?, content.exists(absent).await?);
+    println!(
+        "it is here: {}; another is: {}",
+        content.exists(added.cid).await?,
+        content.exists(absent).await?
+    );
 
     node.stop().await;
     Ok(())

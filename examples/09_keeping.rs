@@ -15,14 +15,30 @@ use ipfs_kit::{
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let node = Node::builder().repo(folder.path().join("repo")).offline().start().await?;
+    let node = Node::builder()
+        .repo(folder.path().join("repo"))
+        .offline()
+        .start()
+        .await?;
     let content = node.content();
 
     // Three blocks: one that links to the first and is pinned, so that both stay, and one that nothing keeps.
-    let part = content.block_put("kept by what links to it", BlockFormat::default(), false).await?;
+    let part = content
+        .block_put("kept by what links to it", BlockFormat::default(), false)
+        .await?;
     let whole = format!(r#"{{"part": {{"/": "{part}"}}}}"#).into_bytes();
-    let whole = content.dag_put(vec![whole], Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, true).await?;
-    let loose = content.block_put("kept by nothing", BlockFormat::default(), false).await?;
+    let whole = content
+        .dag_put(
+            vec![whole],
+            Codec::DagJson,
+            Codec::DagCbor,
+            Hash::Sha2_256,
+            true,
+        )
+        .await?;
+    let loose = content
+        .block_put("kept by nothing", BlockFormat::default(), false)
+        .await?;
     println!("the part has {} bytes", content.block_stat(&part).await?);
     let mut refs = content.refs(whole, RefsOptions::default());
     while let Some(link) = refs.try_next().await? {
@@ -59,7 +75,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             ExportPiece::Again => writer.again()?,
             ExportPiece::Done(done) => {
                 let manifest = writer.finish(&node.peer_id(), &done)?;
-                println!("the backup holds {} blocks and {} pin", manifest.blocks, manifest.pins);
+                println!(
+                    "the backup holds {} blocks and {} pin",
+                    manifest.blocks, manifest.pins
+                );
                 break;
             }
         }

@@ -16,10 +16,16 @@ struct Reverse;
 impl TaskHandler for Reverse {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         Box::pin(async move {
-            let mut bytes = context.content.cat_all(context.input()?, 1 << 20).await?.to_vec();
+            let mut bytes = context
+                .content
+                .cat_all(context.input()?, 1 << 20)
+                .await?
+                .to_vec();
             bytes.reverse();
             // 'ipfs-kit task logs' shows it.
-            context.print(format!("{} bytes are reversed", bytes.len())).await;
+            context
+                .print(format!("{} bytes are reversed", bytes.len()))
+                .await;
             context.output(bytes).await
         })
     }
@@ -29,19 +35,42 @@ impl TaskHandler for Reverse {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
     let swarm = vec!["/ip4/127.0.0.1/tcp/0".parse()?];
-    let node = Node::builder().repo(folder.path()).swarm(swarm).task_handler("reverse", Reverse).start().await?;
+    let node = Node::builder()
+        .repo(folder.path())
+        .swarm(swarm)
+        .task_handler("reverse", Reverse)
+        .start()
+        .await?;
     let cluster = &node.online()?.cluster;
     cluster.init().await?;
 
-    let added = node.content().add_bytes("stressed", AddOptions::default()).await?;
+    let added = node
+        .content()
+        .add_bytes("stressed", AddOptions::default())
+        .await?;
     let limit = Duration::from_secs(30);
-    let task = cluster.submit("reverse", Some(added.cid), BTreeMap::new(), Via::Direct, limit).await?;
+    let task = cluster
+        .submit(
+            "reverse",
+            Some(added.cid),
+            BTreeMap::new(),
+            Via::Direct,
+            limit,
+        )
+        .await?;
     let receipt = cluster.wait_outcome(task.id, limit).await?;
-    if let ReceiptBody::Outcome { state, result: Some(cid), .. } = &receipt.body {
+    if let ReceiptBody::Outcome {
+        state,
+        result: Some(cid),
+        ..
+    } = &receipt.body
+    {
         let bytes = node.content().cat_all(*cid, 1 << 20).await?;
         println!("the task is {state}: {}", String::from_utf8_lossy(&bytes));
     }
-    let printed = cluster.task_output(task.id, None, 0, Duration::ZERO).await?;
+    let printed = cluster
+        .task_output(task.id, None, 0, Duration::ZERO)
+        .await?;
     println!("it printed: {}", String::from_utf8_lossy(&printed.data));
     node.stop().await;
     Ok(())

@@ -105,7 +105,10 @@ pub mod fuzz {
 
     /// The function of the target that is called `name`.
     pub fn target(name: &str) -> Option<fn(&[u8])> {
-        TARGETS.iter().find(|(known, _)| *known == name).map(|(_, target)| *target)
+        TARGETS
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, target)| *target)
     }
 }
 
@@ -118,7 +121,9 @@ mod tests {
     fn every_corpus_is_replayed() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
         let entries = fs::read_dir(&corpus).unwrap();
-        let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let mut names: Vec<String> = entries
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+            .collect();
         names.sort();
         let targets: Vec<&str> = super::fuzz::TARGETS.iter().map(|(name, _)| *name).collect();
         assert_eq!(names, targets);

@@ -23,7 +23,9 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 #[tokio::main]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [api, file, count] = arguments else { return Err("usage: add_latency API FILE COUNT".into()) };
+    let [api, file, count] = arguments else {
+        return Err("usage: add_latency API FILE COUNT".into());
+    };
     let (file, count) = (Path::new(file), count.parse::<usize>()?);
     let client = Client::connect(api)?;
     let over = Arc::new(AtomicBool::new(false));
@@ -34,17 +36,35 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
             over.store(true, Ordering::Release);
         });
     }
-    let mut state = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_nanos() as u64 | 1;
+    let mut state = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)?
+        .as_nanos() as u64
+        | 1;
     let mut bytes = vec![0; BYTES];
     let mut times = Vec::new();
-    while if count > 0 { times.len() < count } else { !over.load(Ordering::Acquire) || times.is_empty() } {
+    while if count > 0 {
+        times.len() < count
+    } else {
+        !over.load(Ordering::Acquire) || times.is_empty()
+    } {
         for part in bytes.chunks_exact_mut(8) {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             part.copy_from_slice(&(state ^ state >> 29).to_le_bytes());
         }
         std::fs::write(file, &bytes)?;
         let begin = Instant::now();
-        client.add(file, &AddOptions { pin: false, ..AddOptions::default() }, |_| {}).await?;
+        client
+            .add(
+                file,
+                &AddOptions {
+                    pin: false,
+                    ..AddOptions::default()
+                },
+                |_| {},
+            )
+            .await?;
         times.push(begin.elapsed());
         tokio::time::sleep(PAUSE).await;
     }

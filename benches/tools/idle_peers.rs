@@ -27,15 +27,27 @@ struct Idle {
 }
 
 fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)>, Fail> {
-    let (tcp, yamux) = (tcp::tokio::Transport::default().upgrade(Version::V1Lazy), yamux::Config::default());
+    let (tcp, yamux) = (
+        tcp::tokio::Transport::default().upgrade(Version::V1Lazy),
+        yamux::Config::default(),
+    );
     match name {
-        "noise" => Ok(tcp.authenticate(noise::Config::new(key)?).multiplex(yamux).boxed()),
-        "tls" => Ok(tcp.authenticate(tls::Config::new(key)?).multiplex(yamux).boxed()),
+        "noise" => Ok(tcp
+            .authenticate(noise::Config::new(key)?)
+            .multiplex(yamux)
+            .boxed()),
+        "tls" => Ok(tcp
+            .authenticate(tls::Config::new(key)?)
+            .multiplex(yamux)
+            .boxed()),
         "quic" => {
             let mut config = quic::Config::new(key);
             // As in go-libp2p, which most peers run.
-            (config.max_idle_timeout, config.keep_alive_interval) = (30_000, Duration::from_secs(15));
-            Ok(quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed())
+            (config.max_idle_timeout, config.keep_alive_interval) =
+                (30_000, Duration::from_secs(15));
+            Ok(quic::tokio::Transport::new(config)
+                .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)))
+                .boxed())
         }
         _ => Err(USAGE.into()),
     }
@@ -43,15 +55,25 @@ fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [address, count, name] = *arguments else { return Err(USAGE.into()) };
+    let [address, count, name] = *arguments else {
+        return Err(USAGE.into());
+    };
     for _ in 0..count.parse::<usize>()? {
         let key = Keypair::generate_ed25519();
         let behaviour = Idle {
-            identify: identify::Behaviour::new(identify::Config::new("ipfs/0.1.0".into(), key.public())),
+            identify: identify::Behaviour::new(identify::Config::new(
+                "ipfs/0.1.0".into(),
+                key.public(),
+            )),
             ping: ping::Behaviour::new(ping::Config::new().with_interval(HOUR)),
         };
         let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(HOUR);
-        let mut swarm = Swarm::new(transport(name, &key)?, behaviour, key.public().to_peer_id(), config);
+        let mut swarm = Swarm::new(
+            transport(name, &key)?,
+            behaviour,
+            key.public().to_peer_id(),
+            config,
+        );
         swarm.dial(address.parse::<Multiaddr>()?)?;
         loop {
             match swarm.select_next_some().await {

@@ -32,9 +32,12 @@ pub fn run(arguments: &[&str]) -> Result<(), Fail> {
     let begin = Instant::now();
     match arguments {
         ["import", file, dir] => import(Path::new(file), Path::new(dir))?,
-        ["files", dir, folders, files, bytes] => {
-            create(Path::new(dir), folders.parse()?, files.parse()?, bytes.parse()?)?
-        }
+        ["files", dir, folders, files, bytes] => create(
+            Path::new(dir),
+            folders.parse()?,
+            files.parse()?,
+            bytes.parse()?,
+        )?,
         _ => {
             return Err(
                 "usage: limit import FILE DIR | limit files DIR FOLDERS FILES BYTES | limit syncs FILE COUNT".into()
@@ -78,7 +81,11 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
     let (mut socket, _) = listener.accept()?;
     loop {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
-        if (&mut socket).take(PIECE_BYTES as u64).read_to_end(&mut piece)? == 0 {
+        if (&mut socket)
+            .take(PIECE_BYTES as u64)
+            .read_to_end(&mut piece)?
+            == 0
+        {
             break;
         }
         to_hash.send(piece)?;
@@ -105,8 +112,15 @@ fn syncs(file: &Path, count: usize) -> Result<(), Fail> {
         times.push(begin.elapsed());
     }
     times.sort();
-    let at = |part: f64| times[((times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1000.0;
-    println!("disk sync p50 {:.2} p99 {:.2} max {:.2} n {count}", at(0.5), at(0.99), at(1.0));
+    let at = |part: f64| {
+        times[((times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1000.0
+    };
+    println!(
+        "disk sync p50 {:.2} p99 {:.2} max {:.2} n {count}",
+        at(0.5),
+        at(0.99),
+        at(1.0)
+    );
     Ok(())
 }
 

@@ -18,7 +18,16 @@ use serde_json::json;
 
 use crate::Fail;
 
-const WORK: [&str; 8] = ["tasks", "receipts", "pubsub", "batches", "pubsub-batches", "pins", "churn", "ipfs-cluster"];
+const WORK: [&str; 8] = [
+    "tasks",
+    "receipts",
+    "pubsub",
+    "batches",
+    "pubsub-batches",
+    "pins",
+    "churn",
+    "ipfs-cluster",
+];
 const BATCH_TASKS: usize = 32;
 
 #[derive(Deserialize)]
@@ -27,7 +36,8 @@ struct BatchReply {
 }
 
 async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
-    let order = json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
+    let order =
+        json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
     let reply: BatchReply = client.post_json("/api/v1/tasks/batch", &order).await?;
     match reply.tasks.iter().find(|task| task.state != "completed") {
         Some(task) => Err(format!("{task:?}").into()),
@@ -41,29 +51,48 @@ async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(),
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
     }
-    if task.state == "completed" { Ok(()) } else { Err(format!("{task:?}").into()) }
+    if task.state == "completed" {
+        Ok(())
+    } else {
+        Err(format!("{task:?}").into())
+    }
 }
 
 fn cid(number: u64) -> Result<String, Fail> {
-    Ok(Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec())?.cid().to_string())
+    Ok(
+        Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec())?
+            .cid()
+            .to_string(),
+    )
 }
 
 async fn change_pin(client: &Client, route: &'static str, number: u64) -> Result<(), Fail> {
-    client.post_json::<IgnoredAny>(route, &json!({"cids": [cid(number)?]})).await?;
+    client
+        .post_json::<IgnoredAny>(route, &json!({"cids": [cid(number)?]}))
+        .await?;
     Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let (url, what, clients, seconds) = match *arguments {
-        [url, what, clients, seconds] if WORK.contains(&what) => (url, what, clients.parse::<usize>()?, seconds),
+        [url, what, clients, seconds] if WORK.contains(&what) => {
+            (url, what, clients.parse::<usize>()?, seconds)
+        }
         _ => return Err(format!("usage: load API_URL {} CLIENTS SECONDS", WORK.join("|")).into()),
     };
-    let size = if what.ends_with("batches") { clients.clamp(1, BATCH_TASKS) } else { 1 };
+    let size = if what.ends_with("batches") {
+        clients.clamp(1, BATCH_TASKS)
+    } else {
+        1
+    };
 
     let (length, began) = (Duration::from_secs(seconds.parse()?), Instant::now());
     let one_client = async |_| {
-        let (client, mut times) = (Client::connect(url)?.with_timeout(Some(Duration::from_secs(60))), Vec::new());
+        let (client, mut times) = (
+            Client::connect(url)?.with_timeout(Some(Duration::from_secs(60))),
+            Vec::new(),
+        );
         let mut number = 0;
         while began.elapsed() < length {
             let start = Instant::now();
@@ -75,9 +104,16 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
                 "pubsub-batches" => batch(&client, false, size).await?,
                 "ipfs-cluster" => {
                     // The client takes static routes, and this process ends in seconds.
-                    client.post_json::<IgnoredAny>(format!("/pins/{}", cid(random::u64())?).leak(), &()).await?;
+                    client
+                        .post_json::<IgnoredAny>(
+                            format!("/pins/{}", cid(random::u64())?).leak(),
+                            &(),
+                        )
+                        .await?;
                 }
-                "churn" if times.len() % 2 == 1 => change_pin(&client, "/api/v1/cluster/pins/rm", number).await?,
+                "churn" if times.len() % 2 == 1 => {
+                    change_pin(&client, "/api/v1/cluster/pins/rm", number).await?
+                }
                 _ => {
                     number = random::u64();
                     change_pin(&client, "/api/v1/cluster/pins", number).await?;
@@ -87,9 +123,14 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         Ok::<_, Fail>(times)
     };
-    let mut times = futures::future::try_join_all((0..clients / size).map(one_client)).await?.concat();
+    let mut times = futures::future::try_join_all((0..clients / size).map(one_client))
+        .await?
+        .concat();
     let rate = (times.len() * size) as f64 / began.elapsed().as_secs_f64();
     times.sort();
-    println!("{rate:.0} {:.1}", times[times.len() * 99 / 100].as_secs_f64() * 1000.0);
+    println!(
+        "{rate:.0} {:.1}",
+        times[times.len() * 99 / 100].as_secs_f64() * 1000.0
+    );
     Ok(())
 }

@@ -18,16 +18,20 @@ use crate::Fail;
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [address] = arguments else { return Err("usage: pin_many HOST:PORT < CIDS".into()) };
+    let [address] = arguments else {
+        return Err("usage: pin_many HOST:PORT < CIDS".into());
+    };
     let cids: Vec<String> = io::stdin().lock().lines().collect::<Result<_, _>>()?;
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
     let begin = Instant::now();
     for cid in &cids {
-        let request =
-            Request::post(format!("/api/v0/pin/add?arg={cid}")).header(HOST, *address).body(Empty::<Bytes>::new())?;
+        let request = Request::post(format!("/api/v0/pin/add?arg={cid}"))
+            .header(HOST, *address)
+            .body(Empty::<Bytes>::new())?;
         sender.ready().await?;
         let answer = sender.send_request(request).await?;
         let status = answer.status();

@@ -35,7 +35,12 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
 
 async fn serve(net: Net) -> Result<(), Fail> {
     let mut asked = net.streams().accept(&[PROTOCOL], Class::Bulk, 16);
-    let mut addresses: Vec<String> = net.peers().listen_addrs().iter().map(ToString::to_string).collect();
+    let mut addresses: Vec<String> = net
+        .peers()
+        .listen_addrs()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     addresses.sort_by_key(|address| !address.contains("/tcp/"));
     for address in addresses {
         println!("{address}/p2p/{}", net.local_peer());

@@ -12,7 +12,9 @@ use crate::Fail;
 #[tokio::main]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let usage = "usage: task_latency API_URL COUNT direct|gossip";
-    let [url, count, way] = arguments else { return Err(usage.into()) };
+    let [url, count, way] = arguments else {
+        return Err(usage.into());
+    };
     let client = Client::connect(url)?.with_timeout(Some(Duration::from_secs(30)));
     let count: usize = count.parse()?;
     let mut accepted = Vec::with_capacity(count);
@@ -31,7 +33,11 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         let outcome = client.task_wait(&task.id).await?;
         let whole = begin.elapsed();
         if outcome.state != "completed" {
-            return Err(format!("task {} ended as {}: {:?}", task.id, outcome.state, outcome.error).into());
+            return Err(format!(
+                "task {} ended as {}: {:?}",
+                task.id, outcome.state, outcome.error
+            )
+            .into());
         }
         // The first ten warm up.
         if round >= 10 {
@@ -41,8 +47,16 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     }
     for (what, mut times) in [("accepted", accepted), ("outcome", ended)] {
         times.sort();
-        let at = |part: f64| times[((times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1000.0;
-        println!("{way} {what} p50 {:.2} p99 {:.2} max {:.2} n {}", at(0.5), at(0.99), at(1.0), times.len());
+        let at = |part: f64| {
+            times[((times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1000.0
+        };
+        println!(
+            "{way} {what} p50 {:.2} p99 {:.2} max {:.2} n {}",
+            at(0.5),
+            at(0.99),
+            at(1.0),
+            times.len()
+        );
     }
     Ok(())
 }

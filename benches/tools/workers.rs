@@ -12,7 +12,9 @@ use crate::{
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [address, token] = *arguments else { return Err("usage: workers ADDRESS TOKEN".into()) };
+    let [address, token] = *arguments else {
+        return Err("usage: workers ADDRESS TOKEN".into());
+    };
     let fleet = Fleet::new(Options::default());
 
     let mut lines = BufReader::new(tokio::io::stdin()).lines();

@@ -3,16 +3,27 @@
 use std::{error::Error, fs, path::PathBuf};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder =
-        PathBuf::from(std::env::args().nth(1).unwrap_or(concat!(env!("CARGO_MANIFEST_DIR"), "/..").to_owned()));
+    let folder = PathBuf::from(
+        std::env::args()
+            .nth(1)
+            .unwrap_or(concat!(env!("CARGO_MANIFEST_DIR"), "/..").to_owned()),
+    );
     let built = std::env::temp_dir().join(format!("generate-proto-{}", std::process::id()));
     fs::create_dir_all(&built)?;
     for entry in fs::read_dir(&folder)? {
         let file = entry?.file_name();
-        let Some(name) = file.to_str().and_then(|file| file.strip_suffix(".proto")) else { continue };
+        let Some(name) = file.to_str().and_then(|file| file.strip_suffix(".proto")) else {
+            continue;
+        };
         let set = protox::compile([folder.join(format!("{name}.proto"))], [&folder])?;
-        prost_build::Config::new().bytes(["."]).out_dir(&built).compile_fds(set)?;
-        let (made, types) = (fs::read(built.join(format!("ipfs_kit.{name}.rs")))?, folder.join(format!("{name}.rs")));
+        prost_build::Config::new()
+            .bytes(["."])
+            .out_dir(&built)
+            .compile_fds(set)?;
+        let (made, types) = (
+            fs::read(built.join(format!("ipfs_kit.{name}.rs")))?,
+            folder.join(format!("{name}.rs")),
+        );
         // A new date would make cargo compile the crate again.
         if fs::read(&types).ok().as_ref() != Some(&made) {
             fs::write(types, made)?;

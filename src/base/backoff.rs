@@ -17,8 +17,12 @@ impl Backoff {
         if failures == 0 {
             return Duration::ZERO;
         }
-        let doubled = self.base.saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));
-        doubled.min(self.max).mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
+        let doubled = self
+            .base
+            .saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));
+        doubled
+            .min(self.max)
+            .mul_f64(1.0 - jitter.clamp(0.0, 1.0) / 2.0)
     }
 }
 
@@ -28,7 +32,10 @@ mod tests {
 
     #[test]
     fn doubles_up_to_the_ceiling() {
-        let b = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(300) };
+        let b = Backoff {
+            base: Duration::from_secs(1),
+            max: Duration::from_secs(300),
+        };
         assert_eq!(b.wait(0, 0.0), Duration::ZERO);
         assert_eq!(b.wait(1, 0.0), Duration::from_secs(1));
         assert_eq!(b.wait(4, 0.0), Duration::from_secs(8));

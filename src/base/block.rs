@@ -60,8 +60,10 @@ impl Block {
     /// Hashes `data` into a CIDv0 block (DAG-PB, SHA2-256).
     pub fn new_v0(data: impl Into<Bytes>) -> Result<Self, BlockError> {
         let data = check_size(data.into())?;
-        let cid = Cid::new_v0(Hash::Sha2_256.digest(&data)?)
-            .map_err(|e| CidError::Malformed { text: "<computed>".into(), reason: e.to_string() })?;
+        let cid = Cid::new_v0(Hash::Sha2_256.digest(&data)?).map_err(|e| CidError::Malformed {
+            text: "<computed>".into(),
+            reason: e.to_string(),
+        })?;
         Ok(Block { cid, data })
     }
 
@@ -71,7 +73,9 @@ impl Block {
         let hash = cid::admit(&cid)?;
         let digest = hash.digest(&data)?;
         // A truncated digest is a valid multihash: it must be a prefix of the full digest.
-        if digest.digest().starts_with(cid.hash().digest()) && digest.digest().len() >= cid.hash().digest().len() {
+        if digest.digest().starts_with(cid.hash().digest())
+            && digest.digest().len() >= cid.hash().digest().len()
+        {
             if hash == Hash::Identity && digest.digest().len() != cid.hash().digest().len() {
                 return Err(mismatch(cid, digest));
             }
@@ -97,12 +101,19 @@ impl Block {
 }
 
 fn check_size(data: Bytes) -> Result<Bytes, BlockError> {
-    if data.len() > MAX_BLOCK_BYTES { Err(BlockError::TooLarge { bytes: data.len() }) } else { Ok(data) }
+    if data.len() > MAX_BLOCK_BYTES {
+        Err(BlockError::TooLarge { bytes: data.len() })
+    } else {
+        Ok(data)
+    }
 }
 
 fn mismatch(claimed: Cid, digest: cid::Multihash) -> BlockError {
     let actual = Cid::new_v1(claimed.codec(), digest);
-    BlockError::Mismatch { claimed: Box::new(claimed), actual: Box::new(actual) }
+    BlockError::Mismatch {
+        claimed: Box::new(claimed),
+        actual: Box::new(actual),
+    }
 }
 
 impl std::fmt::Debug for Block {
@@ -118,9 +129,15 @@ mod tests {
     #[test]
     fn every_constructor_hashes() {
         let block = Block::new(Codec::Raw, Hash::Sha2_256, &b"hello world"[..]).unwrap();
-        assert_eq!(block.cid().to_string(), "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e");
+        assert_eq!(
+            block.cid().to_string(),
+            "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
+        );
         Block::verify(*block.cid(), &b"hello world"[..]).unwrap();
-        assert!(matches!(Block::verify(*block.cid(), &b"hello w0rld"[..]), Err(BlockError::Mismatch { .. })));
+        assert!(matches!(
+            Block::verify(*block.cid(), &b"hello w0rld"[..]),
+            Err(BlockError::Mismatch { .. })
+        ));
         assert!(matches!(
             Block::new_v0(vec![0u8; MAX_BLOCK_BYTES + 1]),
             Err(BlockError::TooLarge { bytes }) if bytes == MAX_BLOCK_BYTES + 1
@@ -136,7 +153,12 @@ mod tests {
 
     #[test]
     fn every_listed_hash_works() {
-        for code in (0x11..=0x17).chain(0x19..=0x1e).chain([0x56]).chain(0xb214..=0xb240).chain(0xb254..=0xb260) {
+        for code in (0x11..=0x17)
+            .chain(0x19..=0x1e)
+            .chain([0x56])
+            .chain(0xb214..=0xb240)
+            .chain(0xb254..=0xb260)
+        {
             let block = Block::new(Codec::Raw, Hash::from_code(code).unwrap(), &b"x"[..]).unwrap();
             Block::verify(*block.cid(), &b"x"[..]).unwrap();
         }

@@ -61,10 +61,20 @@ impl io::Write for Output {
 /// Decodes exactly one value from at most `limit` bytes; trailing bytes are an error.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, CborError> {
     if bytes.len() > limit {
-        return Err(CborError::TooLarge { bytes: bytes.len(), limit });
+        return Err(CborError::TooLarge {
+            bytes: bytes.len(),
+            limit,
+        });
     }
     let mut rest = bytes;
     let value = ciborium::de::from_reader_with_recursion_limit(&mut rest, MAX_DEPTH)
         .map_err(|e| CborError::Malformed(e.to_string()))?;
-    if rest.is_empty() { Ok(value) } else { Err(CborError::Malformed(format!("{} bytes left over", rest.len()))) }
+    if rest.is_empty() {
+        Ok(value)
+    } else {
+        Err(CborError::Malformed(format!(
+            "{} bytes left over",
+            rest.len()
+        )))
+    }
 }

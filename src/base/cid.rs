@@ -105,7 +105,9 @@ impl Hash {
             Hash::Blake3 => 0x1e,
             Hash::Shake256 => 0x19,
             Hash::DoubleSha2_256 => 0x56,
-            Hash::Sha3(code) | Hash::Keccak(code) | Hash::Blake2b(code) | Hash::Blake2s(code) => code,
+            Hash::Sha3(code) | Hash::Keccak(code) | Hash::Blake2b(code) | Hash::Blake2s(code) => {
+                code
+            }
         }
     }
 
@@ -133,7 +135,9 @@ impl Hash {
         let hash = Hash::named(name)?;
         match hash {
             Hash::Keccak(0x1a | 0x1c) | Hash::Blake2s(0..0xb260) => {
-                Err(CidError::HashNotComputed { name: name.to_ascii_lowercase() })
+                Err(CidError::HashNotComputed {
+                    name: name.to_ascii_lowercase(),
+                })
             }
             _ => Ok(hash),
         }
@@ -142,10 +146,11 @@ impl Hash {
     /// As [`Hash::parse`], including functions that are refused for new content.
     pub fn named(name: &str) -> Result<Self, CidError> {
         let name = name.to_ascii_lowercase();
-        let sized = |prefix: &str, zero: u64, bytes: std::ops::RangeInclusive<u64>| -> Option<u64> {
-            let bits: u64 = name.strip_prefix(prefix)?.parse().ok()?;
-            (bits.is_multiple_of(8) && bytes.contains(&(bits / 8))).then_some(zero + bits / 8)
-        };
+        let sized =
+            |prefix: &str, zero: u64, bytes: std::ops::RangeInclusive<u64>| -> Option<u64> {
+                let bits: u64 = name.strip_prefix(prefix)?.parse().ok()?;
+                (bits.is_multiple_of(8) && bytes.contains(&(bits / 8))).then_some(zero + bits / 8)
+            };
         let code = match name.as_str() {
             "identity" => 0x00,
             "sha1" => 0x11,
@@ -164,7 +169,9 @@ impl Hash {
             "dbl-sha2-256" => 0x56,
             _ => sized("blake2b-", 0xb200, 20..=64)
                 .or_else(|| sized("blake2s-", 0xb240, 20..=32))
-                .ok_or_else(|| CidError::UnknownHash { name: name.chars().take(40).collect() })?,
+                .ok_or_else(|| CidError::UnknownHash {
+                    name: name.chars().take(40).collect(),
+                })?,
         };
         Hash::from_code(code)
     }
@@ -173,12 +180,16 @@ impl Hash {
     pub fn digest(self, data: &[u8]) -> Result<Multihash, CidError> {
         let code = self.code();
         let wrap = |digest: &[u8]| {
-            Multihash::wrap(code, digest).map_err(|_| CidError::DigestLength { code, bytes: digest.len() })
+            Multihash::wrap(code, digest).map_err(|_| CidError::DigestLength {
+                code,
+                bytes: digest.len(),
+            })
         };
         match self {
-            Hash::Identity if data.len() > MAX_IDENTITY_BYTES => {
-                Err(CidError::DigestLength { code, bytes: data.len() })
-            }
+            Hash::Identity if data.len() > MAX_IDENTITY_BYTES => Err(CidError::DigestLength {
+                code,
+                bytes: data.len(),
+            }),
             Hash::Identity => wrap(data),
             // By far the most common. On a CPU without SHA extensions ring's assembly is 1.7 times as fast as the sha2 crate.
             Hash::Sha2_256 => wrap(ring::digest::digest(&ring::digest::SHA256, data).as_ref()),
@@ -186,11 +197,21 @@ impl Hash {
             Hash::Sha1 => wrap(&sha1::Sha1::digest(data)),
             Hash::Blake2b(code) => {
                 let bytes = (code - 0xb200) as usize;
-                wrap(blake2b_simd::Params::new().hash_length(bytes).hash(data).as_bytes())
+                wrap(
+                    blake2b_simd::Params::new()
+                        .hash_length(bytes)
+                        .hash(data)
+                        .as_bytes(),
+                )
             }
             Hash::Blake2s(code) => {
                 let bytes = (code - 0xb240) as usize;
-                wrap(blake2s_simd::Params::new().hash_length(bytes).hash(data).as_bytes())
+                wrap(
+                    blake2s_simd::Params::new()
+                        .hash_length(bytes)
+                        .hash(data)
+                        .as_bytes(),
+                )
             }
             Hash::Shake256 => {
                 let mut digest = [0; 64];
@@ -198,8 +219,8 @@ impl Hash {
                 wrap(&digest)
             }
             Hash::Sha2_512 | Hash::Sha3(_) | Hash::Keccak(_) | Hash::Blake3 => {
-                let function =
-                    multihash_codetable::Code::try_from(code).map_err(|_| CidError::HashNotAdmitted { code })?;
+                let function = multihash_codetable::Code::try_from(code)
+                    .map_err(|_| CidError::HashNotAdmitted { code })?;
                 wrap(function.digest(data).digest())
             }
         }
@@ -259,13 +280,28 @@ pub enum CidError {
 pub fn admit(cid: &Cid) -> Result<Hash, CidError> {
     let hash = Hash::from_code(cid.hash().code())?;
     let bytes = cid.hash().digest().len();
-    let fits = if hash == Hash::Identity { bytes <= MAX_IDENTITY_BYTES } else { bytes >= MIN_DIGEST_BYTES };
-    if fits { Ok(hash) } else { Err(CidError::DigestLength { code: hash.code(), bytes }) }
+    let fits = if hash == Hash::Identity {
+        bytes <= MAX_IDENTITY_BYTES
+    } else {
+        bytes >= MIN_DIGEST_BYTES
+    };
+    if fits {
+        Ok(hash)
+    } else {
+        Err(CidError::DigestLength {
+            code: hash.code(),
+            bytes,
+        })
+    }
 }
 
 /// Parses a CID, with or without `/ipfs/`, and checks that it is admitted.
 pub fn parse(text: &str) -> Result<Cid, CidError> {
-    let bare = text.trim().strip_prefix("/ipfs/").unwrap_or(text.trim()).trim_end_matches('/');
+    let bare = text
+        .trim()
+        .strip_prefix("/ipfs/")
+        .unwrap_or(text.trim())
+        .trim_end_matches('/');
     let cid = decode_text(bare).map_err(|reason| malformed(text, reason))?;
     admit(&cid)?;
     Ok(cid)
@@ -284,14 +320,22 @@ pub fn read(bytes: &mut &[u8]) -> Result<Cid, String> {
     let cid = Cid::read_bytes(&mut *bytes).map_err(|e| e.to_string())?;
     // The `cid` crate drops bits beyond 63, so that several encodings would give the same CID.
     let fits = cid.codec() < 1 << 63 && cid.hash().code() < 1 << 63;
-    if fits && cid.encoded_len() == whole - bytes.len() { Ok(cid) } else { Err("a number in it is too large".into()) }
+    if fits && cid.encoded_len() == whole - bytes.len() {
+        Ok(cid)
+    } else {
+        Err("a number in it is too large".into())
+    }
 }
 
 /// Decodes a CID with any hash function; trailing bytes are an error.
 pub fn decode(bytes: &[u8]) -> Result<Cid, CidError> {
     let mut rest = bytes;
     let cid = read(&mut rest).map_err(|reason| malformed("<bytes>", reason))?;
-    if rest.is_empty() { Ok(cid) } else { Err(malformed("<bytes>", "bytes left over behind it")) }
+    if rest.is_empty() {
+        Ok(cid)
+    } else {
+        Err(malformed("<bytes>", "bytes left over behind it"))
+    }
 }
 
 /// Decodes a CID with any hash function from text without a prefix; the error is a message.
@@ -306,12 +350,19 @@ pub fn decode_text(text: &str) -> Result<Cid, String> {
     };
     let mut rest = &bytes[..];
     let cid = read(&mut rest)?;
-    if rest.is_empty() { Ok(cid) } else { Err("there are bytes left over behind it".into()) }
+    if rest.is_empty() {
+        Ok(cid)
+    } else {
+        Err("there are bytes left over behind it".into())
+    }
 }
 
 fn malformed(text: &str, reason: impl fmt::Display) -> CidError {
     let shown: String = text.chars().take(80).collect();
-    CidError::Malformed { text: shown, reason: reason.to_string() }
+    CidError::Malformed {
+        text: shown,
+        reason: reason.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -326,8 +377,16 @@ mod tests {
         ] {
             parse(text).unwrap();
         }
-        for text in ["", "Qm", "hello", "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5"] {
-            assert!(matches!(parse(text), Err(CidError::Malformed { .. })), "{text}");
+        for text in [
+            "",
+            "Qm",
+            "hello",
+            "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5",
+        ] {
+            assert!(
+                matches!(parse(text), Err(CidError::Malformed { .. })),
+                "{text}"
+            );
         }
     }
 
@@ -349,15 +408,28 @@ mod tests {
     fn hash_functions_have_their_names_and_digests() {
         for (name, digest) in [
             ("sha1", "11140beec7b5ea3f0fdbc95d0dd47f3c5bc275da8a33"),
-            ("sha2-256", "12202c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae"),
-            ("dbl-sha2-256", "5620c7ade88fc7a21498a6a5e5c385e1f68bed822b72aa63c4a9a48a02c2466ee29e"),
+            (
+                "sha2-256",
+                "12202c26b46b68ffc68ff99b453c1d30413413422d706483bfa0f98a5e886266e7ae",
+            ),
+            (
+                "dbl-sha2-256",
+                "5620c7ade88fc7a21498a6a5e5c385e1f68bed822b72aa63c4a9a48a02c2466ee29e",
+            ),
         ] {
             let hash = Hash::parse(name).unwrap();
-            assert_eq!(data_encoding::HEXLOWER.encode(&hash.digest(b"foo").unwrap().to_bytes()), digest, "{name}");
+            assert_eq!(
+                data_encoding::HEXLOWER.encode(&hash.digest(b"foo").unwrap().to_bytes()),
+                digest,
+                "{name}"
+            );
         }
         let empty = |name: &str| {
             let digest = Hash::parse(name).unwrap().digest(b"").unwrap();
-            (digest.size(), data_encoding::HEXLOWER.encode(&digest.digest()[..8]))
+            (
+                digest.size(),
+                data_encoding::HEXLOWER.encode(&digest.digest()[..8]),
+            )
         };
         assert_eq!(empty("shake-256"), (64, "46b9dd2b0ba88d13".into()));
         assert_eq!(empty("keccak-256"), (32, "c5d2460186f7233c".into()));
@@ -366,8 +438,17 @@ mod tests {
         assert_eq!(empty("blake2b-512"), (64, "786a02f742015903".into()));
         assert_eq!(empty("blake2s-256"), (32, "69217a3079908094".into()));
         assert_eq!(empty("blake3"), (32, "af1349b9f5f9a1a6".into()));
-        for name in ["", "md5", "sha2", "blake2b", "blake2b-152", "blake2b-513", "blake2s-264", "murmur3-x64-64", "x11"]
-        {
+        for name in [
+            "",
+            "md5",
+            "sha2",
+            "blake2b",
+            "blake2b-152",
+            "blake2b-513",
+            "blake2s-264",
+            "murmur3-x64-64",
+            "x11",
+        ] {
             assert!(Hash::parse(name).is_err(), "{name}");
         }
     }
@@ -376,7 +457,10 @@ mod tests {
     #[test]
     fn new_content_is_hashed_as_kubo_hashes_it() {
         let (mut made, mut refused) = (0, 0);
-        for line in include_str!("hashes.txt").lines().filter(|line| !line.starts_with('#')) {
+        for line in include_str!("hashes.txt")
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+        {
             let (name, cid) = line.split_once(' ').unwrap();
             if cid == "refused" {
                 assert!(Hash::parse(name).is_err(), "{name}");
@@ -385,15 +469,29 @@ mod tests {
             }
             for name in [name.to_owned(), name.to_uppercase()] {
                 let hash = Hash::parse(&name).unwrap();
-                assert_eq!(Cid::new_v1(0x55, hash.digest(b"foo").unwrap()).to_string(), cid, "{name}");
+                assert_eq!(
+                    Cid::new_v1(0x55, hash.digest(b"foo").unwrap()).to_string(),
+                    cid,
+                    "{name}"
+                );
                 admit(&parse(cid).unwrap()).unwrap();
             }
             made += 1;
         }
         assert_eq!((made, refused), (60, 58));
         // Functions that Kubo lists but cannot compute can still be verified.
-        assert!(matches!(Hash::parse("keccak-384"), Err(CidError::HashNotComputed { .. })));
-        assert_eq!(Hash::named("keccak-384").unwrap().digest(b"").unwrap().size(), 48);
+        assert!(matches!(
+            Hash::parse("keccak-384"),
+            Err(CidError::HashNotComputed { .. })
+        ));
+        assert_eq!(
+            Hash::named("keccak-384")
+                .unwrap()
+                .digest(b"")
+                .unwrap()
+                .size(),
+            48
+        );
     }
 
     /// Found by fuzzing: text around a CID was ignored, so that one CID had many forms.
@@ -407,7 +505,11 @@ mod tests {
         let v0 = "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD";
         let digest = parse(v0).unwrap().to_bytes();
         assert!(from_bytes(&[&digest[..], b"x"].concat()).is_err());
-        for text in [format!("x/ipfs/{v0}"), format!("/ipfs//ipfs/{v0}"), format!("{v0}/ipfs/{v0}")] {
+        for text in [
+            format!("x/ipfs/{v0}"),
+            format!("/ipfs//ipfs/{v0}"),
+            format!("{v0}/ipfs/{v0}"),
+        ] {
             assert!(parse(&text).is_err(), "{text}");
         }
     }
@@ -417,7 +519,13 @@ mod tests {
         let md5 = Cid::new_v1(0x55, Multihash::wrap(0xd5, &[0; 16]).unwrap());
         assert_eq!(admit(&md5), Err(CidError::HashNotAdmitted { code: 0xd5 }));
         let short = Cid::new_v1(0x55, Multihash::wrap(0x12, &[0; 10]).unwrap());
-        assert_eq!(admit(&short), Err(CidError::DigestLength { code: 0x12, bytes: 10 }));
+        assert_eq!(
+            admit(&short),
+            Err(CidError::DigestLength {
+                code: 0x12,
+                bytes: 10
+            })
+        );
         let identity = Cid::new_v1(0x55, Multihash::wrap(0, &[7; 128]).unwrap());
         assert_eq!(admit(&identity), Ok(Hash::Identity));
     }

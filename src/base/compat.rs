@@ -25,17 +25,29 @@ pub struct Civil {
 impl Civil {
     /// The date and time of a Unix timestamp.
     pub fn from_unix(seconds: i64) -> Self {
-        let nearest = if seconds < 0 { Timestamp::MIN } else { Timestamp::MAX };
+        let nearest = if seconds < 0 {
+            Timestamp::MIN
+        } else {
+            Timestamp::MAX
+        };
         let at = TimeZone::UTC.to_datetime(Timestamp::from_second(seconds).unwrap_or(nearest));
         let second_of_day = at.hour() as u32 * 3600 + at.minute() as u32 * 60 + at.second() as u32;
-        Civil { year: at.year().into(), month: at.month() as u8, day: at.day() as u8, second_of_day }
+        Civil {
+            year: at.year().into(),
+            month: at.month() as u8,
+            day: at.day() as u8,
+            second_of_day,
+        }
     }
 
     /// Its Unix timestamp; 0 where the calendar has no such day.
     pub fn to_unix(self) -> i64 {
         let year = i16::try_from(self.year).unwrap_or(i16::MAX);
-        let day = Date::new(year, self.month as i8, self.day as i8).map(|day| day.to_datetime(Time::midnight()));
-        let midnight = day.and_then(|day| TimeZone::UTC.to_timestamp(day)).map_or(0, Timestamp::as_second);
+        let day = Date::new(year, self.month as i8, self.day as i8)
+            .map(|day| day.to_datetime(Time::midnight()));
+        let midnight = day
+            .and_then(|day| TimeZone::UTC.to_timestamp(day))
+            .map_or(0, Timestamp::as_second);
         midnight + i64::from(self.second_of_day)
     }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Stream, StreamExt, io::BufReader};
+use futures::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Stream, StreamExt, io::BufReader,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::cbor::{self, CborError};
@@ -36,8 +38,10 @@ pub enum FrameError {
 /// Encodes length and body in one buffer, so that they leave in one write and one packet.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, FrameError> {
     let body = cbor::to_vec(value);
-    let len =
-        u32::try_from(body.len()).map_err(|_| FrameError::TooLarge { bytes: body.len(), limit: u32::MAX as usize })?;
+    let len = u32::try_from(body.len()).map_err(|_| FrameError::TooLarge {
+        bytes: body.len(),
+        limit: u32::MAX as usize,
+    })?;
     let mut frame = Vec::with_capacity(4 + body.len());
     frame.extend_from_slice(&len.to_be_bytes());
     frame.extend_from_slice(&body);
@@ -45,7 +49,10 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, FrameError> {
 }
 
 /// Writes one frame and flushes.
-pub async fn write<W: AsyncWrite + Unpin, T: Serialize + ?Sized>(io: &mut W, value: &T) -> Result<(), FrameError> {
+pub async fn write<W: AsyncWrite + Unpin, T: Serialize + ?Sized>(
+    io: &mut W,
+    value: &T,
+) -> Result<(), FrameError> {
     io.write_all(&encode(value)?).await?;
     io.flush().await?;
     Ok(())
@@ -88,7 +95,10 @@ pub async fn read<R: AsyncRead + Unpin, T: DeserializeOwned>(
 }
 
 /// Reads one frame's body; `None` if the stream ended before it.
-pub async fn read_bytes<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Result<Option<Vec<u8>>, FrameError> {
+pub async fn read_bytes<R: AsyncRead + Unpin>(
+    io: &mut R,
+    limit: usize,
+) -> Result<Option<Vec<u8>>, FrameError> {
     match read_length(io, limit).await? {
         Some(bytes) => read_body(io, bytes).await.map(Some),
         None => Ok(None),
@@ -96,7 +106,10 @@ pub async fn read_bytes<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Resul
 }
 
 /// Reads the length of a frame, at most `limit`; `None` if the stream ended before it.
-pub(crate) async fn read_length<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Result<Option<usize>, FrameError> {
+pub(crate) async fn read_length<R: AsyncRead + Unpin>(
+    io: &mut R,
+    limit: usize,
+) -> Result<Option<usize>, FrameError> {
     let mut head = [0u8; 4];
     let mut have = 0;
     while have < head.len() {
@@ -114,11 +127,18 @@ pub(crate) async fn read_length<R: AsyncRead + Unpin>(io: &mut R, limit: usize) 
 }
 
 /// Reads a body of `bytes`, after [`read_length`].
-pub(crate) async fn read_body<R: AsyncRead + Unpin>(io: &mut R, bytes: usize) -> Result<Vec<u8>, FrameError> {
+pub(crate) async fn read_body<R: AsyncRead + Unpin>(
+    io: &mut R,
+    bytes: usize,
+) -> Result<Vec<u8>, FrameError> {
     // Grows with the received data, so that announcing a long frame does not allocate it.
     let mut out = Vec::with_capacity(bytes.min(64 * 1024));
     let n = io.take(bytes as u64).read_to_end(&mut out).await?;
-    if n < bytes { Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()) } else { Ok(out) }
+    if n < bytes {
+        Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into())
+    } else {
+        Ok(out)
+    }
 }
 
 #[cfg(test)]
@@ -138,7 +158,11 @@ mod tests {
     struct Writes(Vec<Vec<u8>>);
 
     impl AsyncWrite for Writes {
-        fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
             self.0.push(bytes.to_vec());
             Poll::Ready(Ok(bytes.len()))
         }
@@ -167,10 +191,26 @@ mod tests {
             let bytes = out.into_inner();
             let back: Option<(String, u32)> = read(&mut &bytes[..], 100).await.unwrap();
             assert_eq!(back, Some(("hi".into(), 7)));
-            assert!(matches!(read::<_, (String, u32)>(&mut &bytes[..], 2).await, Err(FrameError::TooLarge { .. })));
-            assert!(read::<_, (String, u32)>(&mut &bytes[..bytes.len() - 1], 100).await.is_err());
-            assert!(read::<_, (String, u32)>(&mut &bytes[..2], 100).await.is_err());
-            assert!(read::<_, (String, u32)>(&mut &b""[..], 100).await.unwrap().is_none());
+            assert!(matches!(
+                read::<_, (String, u32)>(&mut &bytes[..], 2).await,
+                Err(FrameError::TooLarge { .. })
+            ));
+            assert!(
+                read::<_, (String, u32)>(&mut &bytes[..bytes.len() - 1], 100)
+                    .await
+                    .is_err()
+            );
+            assert!(
+                read::<_, (String, u32)>(&mut &bytes[..2], 100)
+                    .await
+                    .is_err()
+            );
+            assert!(
+                read::<_, (String, u32)>(&mut &b""[..], 100)
+                    .await
+                    .unwrap()
+                    .is_none()
+            );
         });
     }
 }

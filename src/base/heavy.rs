@@ -32,7 +32,10 @@ const STEP_BYTES: usize = 256;
 /// Only its blocking threads are used. They start on demand, and end when they are idle.
 static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let pool = Builder::new_current_thread().max_blocking_threads(cores).thread_name("heavy").build();
+    let pool = Builder::new_current_thread()
+        .max_blocking_threads(cores)
+        .thread_name("heavy")
+        .build();
     pool.expect("a runtime without drivers needs nothing from the system")
 });
 
@@ -48,7 +51,9 @@ tokio::task_local! {
 /// Announces work that takes about as long as decoding `bytes`. The work must follow before the next `await`.
 pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
     poll_fn(move |cx| {
-        let Some(mut turn) = TURN.get() else { return Poll::Ready(()) };
+        let Some(mut turn) = TURN.get() else {
+            return Poll::Ready(());
+        };
         let is_admitted = turn.admit(bytes.saturating_add(STEP_BYTES));
         TURN.set(Some(turn));
         if is_admitted {
@@ -62,7 +67,9 @@ pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
 }
 
 /// Runs `work`, which may wait for the disk and so does not belong on the pool. Its loops ask [`is_abandoned`].
-pub(crate) async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> Result<R, JoinError> {
+pub(crate) async fn blocking<R: Send + 'static>(
+    work: impl FnOnce() -> R + Send + 'static,
+) -> Result<R, JoinError> {
     let abandoned = CancellationToken::new();
     let _waiting = abandoned.clone().drop_guard();
     super::spawn_blocking(move || ABANDONED.sync_scope(abandoned, work)).await
@@ -70,7 +77,9 @@ pub(crate) async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send 
 
 /// Whether this thread runs the work of a [`blocking`] whose caller has left.
 pub(crate) fn is_abandoned() -> bool {
-    ABANDONED.try_with(CancellationToken::is_cancelled).unwrap_or(false)
+    ABANDONED
+        .try_with(CancellationToken::is_cancelled)
+        .unwrap_or(false)
 }
 
 /// The work that a future has done since it last waited.
@@ -86,7 +95,11 @@ struct Turn {
 impl Turn {
     fn admit(&mut self, bytes: usize) -> bool {
         let total = self.spent_bytes.saturating_add(bytes);
-        let counted = if self.may_overdraw { self.spent_bytes } else { total };
+        let counted = if self.may_overdraw {
+            self.spent_bytes
+        } else {
+            total
+        };
         if counted > BUDGET_BYTES {
             self.needs_pool = true;
             return false;
@@ -135,7 +148,12 @@ struct Outcome<T, R> {
 impl<T: Unpin + Send + 'static, R: Send + 'static> Metered<T, R> {
     /// `poll` is the method that advances `work`, such as `Future::poll`.
     pub(crate) fn new(work: T, poll: PollFn<T, R>) -> Self {
-        Metered { work: Some(work), poll, turn: Turn::default(), on_pool: None }
+        Metered {
+            work: Some(work),
+            poll,
+            turn: Turn::default(),
+            on_pool: None,
+        }
     }
 
     /// The future or stream, unless the pool has it now.
@@ -154,10 +172,20 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
                 let outcome = ready!(on_pool.poll_unpin(cx));
                 this.on_pool = None;
                 // A runtime that shuts down drops its queued turns, and this future next.
-                let Ok(Outcome { work, result, needs_pool }) = outcome else { return Poll::Pending };
+                let Ok(Outcome {
+                    work,
+                    result,
+                    needs_pool,
+                }) = outcome
+                else {
+                    return Poll::Pending;
+                };
 
                 this.work = Some(work);
-                this.turn = Turn { needs_pool, ..Turn::default() };
+                this.turn = Turn {
+                    needs_pool,
+                    ..Turn::default()
+                };
                 if let Poll::Ready(result) = result.unwrap_or_else(|panic| resume_unwind(panic)) {
                     // A stream that has been heavy stays so as a rule, and gets short turns until it waits.
                     this.turn.spent_bytes = BUDGET_BYTES / 4 * 3;
@@ -171,7 +199,9 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
                 continue;
             }
 
-            let Some(work) = &mut this.work else { return Poll::Pending };
+            let Some(work) = &mut this.work else {
+                return Poll::Pending;
+            };
             let result = this.turn.run(|| (this.poll)(Pin::new(work), cx));
             if result.is_ready() {
                 // The turn continues: a stream that is always ready never gives up its thread.
@@ -197,10 +227,17 @@ where
             return;
         }
 
-        let mut turn = Turn { may_overdraw: true, ..Turn::default() };
+        let mut turn = Turn {
+            may_overdraw: true,
+            ..Turn::default()
+        };
         let poll_once = || poll(Pin::new(&mut work), &mut Context::from_waker(&waker));
         let result = turn.run(|| catch_unwind(AssertUnwindSafe(poll_once)));
-        let _ = sender.send(Outcome { work, result, needs_pool: turn.needs_pool });
+        let _ = sender.send(Outcome {
+            work,
+            result,
+            needs_pool: turn.needs_pool,
+        });
     };
 
     let runtime = Handle::current();
@@ -220,7 +257,9 @@ mod tests {
 
     use super::*;
 
-    fn metered<R: Send + 'static>(work: impl Future<Output = R> + Send + 'static) -> impl Future<Output = R> + Unpin {
+    fn metered<R: Send + 'static>(
+        work: impl Future<Output = R> + Send + 'static,
+    ) -> impl Future<Output = R> + Unpin {
         Metered::new(work.boxed(), Future::poll)
     }
 
@@ -235,7 +274,9 @@ mod tests {
         assert!(metered(runs_on_pool(usize::MAX)).await);
         assert!(!runs_on_pool(usize::MAX).await);
 
-        let concurrent = stream::iter([BUDGET_BYTES; 100]).map(runs_on_pool).buffer_unordered(16);
+        let concurrent = stream::iter([BUDGET_BYTES; 100])
+            .map(runs_on_pool)
+            .buffer_unordered(16);
         assert_eq!(metered(concurrent.collect::<Vec<_>>()).await, [true; 100]);
     }
 
@@ -263,7 +304,11 @@ mod tests {
 
         let (resume, resumed) = oneshot::channel();
         let (report, reported) = oneshot::channel();
-        let work = blocking(move || resumed.blocking_recv().map(|()| report.send(is_abandoned())));
+        let work = blocking(move || {
+            resumed
+                .blocking_recv()
+                .map(|()| report.send(is_abandoned()))
+        });
         assert!(work.now_or_never().is_none());
 
         resume.send(()).unwrap();

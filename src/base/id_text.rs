@@ -43,7 +43,9 @@ pub(crate) fn decode_multibase(text: &str, max_bytes: usize) -> Result<(Base, Ve
 /// Decodes the bytes of a multihash in base58, such as a CID of version 0.
 pub(crate) fn decode_base58(text: &str) -> Result<Vec<u8>, String> {
     check_length(text, Cid::MAX_TEXT_BYTES)?;
-    Base::Base58Btc.decode(text).map_err(|error| error.to_string())
+    Base::Base58Btc
+        .decode(text)
+        .map_err(|error| error.to_string())
 }
 
 fn check_length(text: &str, max_bytes: usize) -> Result<(), String> {

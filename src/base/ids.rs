@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 /// A member's id in its cluster: the cluster's epoch in the upper 16 bits, the log index of its admission in the
 /// lower 48. Ids are never reused, so a wiped disk is not mistaken for its former owner.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 

@@ -73,14 +73,18 @@ pub struct Record {
 
 /// The public key within a peer ID; RSA and ECDSA keys are too long for one.
 pub fn key_within(name: &PeerId) -> Option<PublicKey> {
-    PublicKey::try_decode_protobuf(name.as_ref().digest()).ok().filter(|key| key.to_peer_id() == *name)
+    PublicKey::try_decode_protobuf(name.as_ref().digest())
+        .ok()
+        .filter(|key| key.to_peer_id() == *name)
 }
 
 impl Record {
     /// Signs a new record.
     pub fn sign(key: &Keypair, draft: Draft<'_>) -> Result<Record, RecordError> {
         let sign = |parts: &[&[u8]]| {
-            key.sign(&parts.concat()).map(Bytes::from).map_err(|_| RecordError::Damaged("its key cannot sign"))
+            key.sign(&parts.concat())
+                .map(Bytes::from)
+                .map_err(|_| RecordError::Damaged("its key cannot sign"))
         };
         let data = Data {
             ttl_ns: u64::try_from(draft.ttl.as_nanos()).unwrap_or(u64::MAX),
@@ -91,7 +95,9 @@ impl Record {
         };
         let (signed, public) = (cbor::to_vec(&data), key.public());
         let mut fields = generated::Record {
-            pub_key: key_within(&public.to_peer_id()).is_none().then(|| public.encode_protobuf().into()),
+            pub_key: key_within(&public.to_peer_id())
+                .is_none()
+                .then(|| public.encode_protobuf().into()),
             signature_v2: Some(sign(&[SIGNED, &signed])?),
             data: Some(signed.into()),
             ..generated::Record::default()
@@ -114,12 +120,24 @@ impl Record {
             return Err(RecordError::TooLarge(bytes.len()));
         }
         let bytes = Bytes::copy_from_slice(bytes);
-        let fields = generated::Record::decode(bytes.clone()).map_err(|_| Damaged("it is no IPNS record"))?;
-        let signed = fields.data.as_ref().ok_or(Damaged("it has no data of version 2"))?;
-        let data: Data = cbor::from_slice(signed, MAX_RECORD_BYTES).map_err(|_| Damaged("its data is incomplete"))?;
-        let expires = str::from_utf8(&data.validity).ok().and_then(|text| text.parse().ok());
+        let fields = generated::Record::decode(bytes.clone())
+            .map_err(|_| Damaged("it is no IPNS record"))?;
+        let signed = fields
+            .data
+            .as_ref()
+            .ok_or(Damaged("it has no data of version 2"))?;
+        let data: Data = cbor::from_slice(signed, MAX_RECORD_BYTES)
+            .map_err(|_| Damaged("its data is incomplete"))?;
+        let expires = str::from_utf8(&data.validity)
+            .ok()
+            .and_then(|text| text.parse().ok());
         let expires = expires.filter(|_| data.validity_type == END_OF_LIFE);
-        Ok(Record { expires: expires.ok_or(Damaged("its end of validity is no time"))?, bytes, fields, data })
+        Ok(Record {
+            expires: expires.ok_or(Damaged("its end of validity is no time"))?,
+            bytes,
+            fields,
+            data,
+        })
     }
 
     /// Reads a record and verifies it.
@@ -149,9 +167,15 @@ impl Record {
             && fields.sequence.unwrap_or(0) == data.sequence
             && fields.ttl.unwrap_or(0) == data.ttl_ns;
         if self.has_v1() && !repeated {
-            return Err(RecordError::Damaged("its fields differ from the signed data"));
+            return Err(RecordError::Damaged(
+                "its fields differ from the signed data",
+            ));
         }
-        if self.remaining(now_ms).is_zero() { Err(RecordError::Expired) } else { Ok(()) }
+        if self.remaining(now_ms).is_zero() {
+            Err(RecordError::Expired)
+        } else {
+            Ok(())
+        }
     }
 
     /// The record as it was signed or received.
@@ -179,7 +203,11 @@ impl Record {
 
     /// The time until it expires; zero afterwards.
     pub fn remaining(&self, now_ms: u64) -> Duration {
-        Duration::from_millis(u64::try_from(self.expires.as_millisecond()).unwrap_or(0).saturating_sub(now_ms))
+        Duration::from_millis(
+            u64::try_from(self.expires.as_millisecond())
+                .unwrap_or(0)
+                .saturating_sub(now_ms),
+        )
     }
 
     pub fn version(&self) -> Version {
@@ -198,16 +226,28 @@ mod tests {
 
     fn draft(value: &[u8]) -> Draft<'_> {
         let expires = "2030-01-01T00:00:00Z".parse().unwrap();
-        Draft { value, sequence: 7, expires, ttl: Duration::from_secs(60), v1: true }
+        Draft {
+            value,
+            sequence: 7,
+            expires,
+            ttl: Duration::from_secs(60),
+            v1: true,
+        }
     }
 
     #[test]
     fn a_record_carries_its_key_only_when_the_name_does_not() {
-        for (key, carried) in [(Keypair::generate_ed25519(), false), (Keypair::generate_ecdsa(), true)] {
+        for (key, carried) in [
+            (Keypair::generate_ed25519(), false),
+            (Keypair::generate_ecdsa(), true),
+        ] {
             let signed = Record::sign(&key, draft(b"/ipfs/bafkqaaa")).unwrap();
             let record = Record::verified(&key.public().to_peer_id(), signed.bytes(), 0).unwrap();
             assert_eq!(record.fields.pub_key.is_some(), carried);
-            assert_eq!((record.value(), record.sequence(), record.ttl().as_secs()), (&b"/ipfs/bafkqaaa"[..], 7, 60));
+            assert_eq!(
+                (record.value(), record.sequence(), record.ttl().as_secs()),
+                (&b"/ipfs/bafkqaaa"[..], 7, 60)
+            );
         }
     }
 
@@ -217,7 +257,13 @@ mod tests {
         let mut fields = Record::sign(&key, draft(b"/ipfs/bafkqaaa")).unwrap().fields;
         fields.sequence = Some(8);
         let changed = Record::verified(&key.public().to_peer_id(), &fields.encode_to_vec(), 0);
-        assert_eq!(changed.unwrap_err(), RecordError::Damaged("its fields differ from the signed data"));
-        assert!(matches!(Record::sign(&key, draft(&[b'a'; 6000])), Err(RecordError::TooLarge(_))));
+        assert_eq!(
+            changed.unwrap_err(),
+            RecordError::Damaged("its fields differ from the signed data")
+        );
+        assert!(matches!(
+            Record::sign(&key, draft(&[b'a'; 6000])),
+            Err(RecordError::TooLarge(_))
+        ));
     }
 }

@@ -15,7 +15,10 @@ pub(crate) struct Latencies {
 
 impl Default for Latencies {
     fn default() -> Self {
-        Latencies { buckets: vec![0; BUCKETS], sum: Duration::ZERO }
+        Latencies {
+            buckets: vec![0; BUCKETS],
+            sum: Duration::ZERO,
+        }
     }
 }
 
@@ -27,7 +30,10 @@ impl Latencies {
     }
 
     pub fn merge(&mut self, other: &Latencies) {
-        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, other)| *own += other);
+        self.buckets
+            .iter_mut()
+            .zip(&other.buckets)
+            .for_each(|(own, other)| *own += other);
         self.sum += other.sum;
     }
 
@@ -46,7 +52,9 @@ impl Latencies {
             seen += count;
             seen >= rank
         });
-        bucket.map_or(Duration::ZERO, |bucket| Duration::from_micros((bucket as f64 / STEPS).exp2() as u64))
+        bucket.map_or(Duration::ZERO, |bucket| {
+            Duration::from_micros((bucket as f64 / STEPS).exp2() as u64)
+        })
     }
 }
 
@@ -57,7 +65,10 @@ mod tests {
     #[test]
     fn percentiles_of_merged_histograms_are_close_to_the_true_ones() {
         let [mut low, mut high] = [(); 2].map(|()| Latencies::default());
-        assert_eq!((low.mean(), low.percentile(50)), (Duration::ZERO, Duration::ZERO));
+        assert_eq!(
+            (low.mean(), low.percentile(50)),
+            (Duration::ZERO, Duration::ZERO)
+        );
         (0..500).for_each(|ms| low.record(Duration::from_millis(ms)));
         (500..=1000).for_each(|ms| high.record(Duration::from_millis(ms)));
         low.merge(&high);

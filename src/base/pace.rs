@@ -22,7 +22,10 @@ pub struct Pace {
 impl Pace {
     /// A pace of `rate` bytes a second; 0 is no limit.
     pub fn new(rate: u64) -> Self {
-        Pace { rate: AtomicU64::new(rate), free_at: Mutex::new(time::now()) }
+        Pace {
+            rate: AtomicU64::new(rate),
+            free_at: Mutex::new(time::now()),
+        }
     }
 
     /// Changes the rate, also for the bytes that have not drained yet.
@@ -30,7 +33,11 @@ impl Pace {
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
         let (before, now) = (self.rate.swap(rate, Ordering::Relaxed), time::now());
         if before != rate {
-            let factor = if rate == 0 { 0.0 } else { before as f64 / rate as f64 };
+            let factor = if rate == 0 {
+                0.0
+            } else {
+                before as f64 / rate as f64
+            };
             *free_at = now + free_at.saturating_duration_since(now).mul_f64(factor);
         }
     }

@@ -13,7 +13,9 @@ use super::heavy::Metered;
 
 /// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s task: tokio's part is
 /// compiled for each type of result only.
-pub(crate) fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
+pub(crate) fn spawn_blocking<R: Send + 'static>(
+    work: impl FnOnce() -> R + Send + 'static,
+) -> JoinHandle<R> {
     let work: Box<dyn FnOnce() -> R + Send> = Box::new(work);
     #[allow(clippy::disallowed_methods)]
     tokio::task::spawn_blocking(work)
@@ -34,7 +36,10 @@ impl Tasks {
 
     /// A group that is stopped with this one, or separately. [`Tasks::shutdown`] of this group waits for its tasks too.
     pub fn child(&self) -> Self {
-        Tasks { tracker: self.tracker.clone(), stop: self.stop.child_token() }
+        Tasks {
+            tracker: self.tracker.clone(),
+            stop: self.stop.child_token(),
+        }
     }
 
     /// Runs `task` until it ends or the group is stopped; see [`Tasks::spawn_graceful`] for tasks that clean up.
@@ -54,7 +59,12 @@ impl Tasks {
     }
 
     /// Takes a boxed task: tokio's part of running one is large, and is compiled once instead of for each task.
-    fn run(&self, name: &'static str, stop: Option<CancellationToken>, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+    fn run(
+        &self,
+        name: &'static str,
+        stop: Option<CancellationToken>,
+        task: BoxFuture<'static, ()>,
+    ) -> JoinHandle<()> {
         use tracing::Instrument;
         let task = async move {
             match stop {
@@ -96,12 +106,17 @@ impl Tasks {
     pub async fn shutdown(&self, limit: Duration) -> bool {
         self.stop.cancel();
         self.tracker.close();
-        tokio::time::timeout(limit, self.tracker.wait()).await.is_ok()
+        tokio::time::timeout(limit, self.tracker.wait())
+            .await
+            .is_ok()
     }
 }
 
 /// Awaits `work`, and runs `helper` meanwhile, if there is one. The helper is dropped when the work ends.
-pub(crate) async fn alongside<T>(work: impl Future<Output = T>, helper: Option<impl Future<Output = ()>>) -> T {
+pub(crate) async fn alongside<T>(
+    work: impl Future<Output = T>,
+    helper: Option<impl Future<Output = ()>>,
+) -> T {
     let helping = async {
         if let Some(helper) = helper {
             helper.await;

@@ -26,7 +26,9 @@ pub(crate) fn timer_now() -> tokio::time::Instant {
 pub fn unix_ms() -> u64 {
     #[allow(clippy::disallowed_methods)]
     let now = SystemTime::now();
-    now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis() as u64
+    now.duration_since(UNIX_EPOCH)
+        .unwrap_or(Duration::ZERO)
+        .as_millis() as u64
 }
 
 /// The wall clock of one node. Clones share it; a test can set it wrong for that node alone.
@@ -44,7 +46,10 @@ impl WallClock {
     /// Sleeps for hours. Unlike a timer, it counts the time in which the machine is suspended.
     pub(crate) async fn sleep(&self, duration: Duration) {
         const CHECK: Duration = Duration::from_secs(60);
-        let (deadline, until_ms) = (timer_now() + duration, self.unix_ms() + duration.as_millis() as u64);
+        let (deadline, until_ms) = (
+            timer_now() + duration,
+            self.unix_ms() + duration.as_millis() as u64,
+        );
         while timer_now() < deadline && self.unix_ms() < until_ms {
             tokio::time::sleep_until(deadline.min(timer_now() + CHECK)).await;
         }
@@ -59,8 +64,12 @@ impl WallClock {
 
 /// Formats a Unix time in UTC, to the second.
 pub fn utc(unix_ms: u64) -> String {
-    let at = i64::try_from(unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    at.unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+    let at = i64::try_from(unix_ms)
+        .ok()
+        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    at.unwrap_or(Timestamp::MAX)
+        .strftime("%Y-%m-%d %H:%M:%S UTC")
+        .to_string()
 }
 
 /// Formats a duration in its two largest units.
@@ -77,7 +86,10 @@ pub fn span(ms: u64) -> String {
 /// Time since boot, including suspend: leases also expire while the machine sleeps.
 pub fn since_boot() -> Duration {
     let t = rustix::time::clock_gettime(super::platform::BOOT_CLOCK);
-    Duration::new(t.tv_sec.max(0) as u64, t.tv_nsec.clamp(0, 999_999_999) as u32)
+    Duration::new(
+        t.tv_sec.max(0) as u64,
+        t.tv_nsec.clamp(0, 999_999_999) as u32,
+    )
 }
 
 #[allow(deprecated)]
@@ -103,9 +115,12 @@ mod tests {
     fn times_and_spans_are_readable() {
         assert_eq!(utc(1_709_210_096_999), "2024-02-29 12:34:56 UTC");
         assert!(utc(u64::MAX).ends_with(" UTC"));
-        for (ms, shown) in
-            [(61_000, "61 s"), (180_000, "3 min"), (11_100_000, "3 h 5 min"), (266_400_000, "3 days 2 h")]
-        {
+        for (ms, shown) in [
+            (61_000, "61 s"),
+            (180_000, "3 min"),
+            (11_100_000, "3 h 5 min"),
+            (266_400_000, "3 days 2 h"),
+        ] {
             assert_eq!(span(ms), shown);
         }
     }
@@ -119,7 +134,10 @@ mod tests {
             (-62_135_596_800, 1, 1, 1, (0, 0, 0)),
         ] {
             let civil = Civil::from_unix(seconds);
-            assert_eq!((civil.year, civil.month, civil.day, civil.clock()), (year, month, day, clock));
+            assert_eq!(
+                (civil.year, civil.month, civil.day, civil.clock()),
+                (year, month, day, clock)
+            );
         }
     }
 }

@@ -18,11 +18,20 @@ const UNITS: [(&str, u64); 9] = [
 /// `MiB`, `GiB` and `TiB` of 1024; the `B` is optional.
 pub fn read_size(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
-    let digits = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
+    let digits = lower
+        .find(|c: char| !c.is_ascii_digit() && c != '.')
+        .unwrap_or(lower.len());
     let (number, unit) = (&lower[..digits], lower[digits..].trim());
     let unit = match unit {
         "" => 1,
-        unit => UNITS.iter().find(|(name, _)| *name == unit || name.strip_suffix('b').is_some_and(|n| n == unit))?.1,
+        unit => {
+            UNITS
+                .iter()
+                .find(|(name, _)| {
+                    *name == unit || name.strip_suffix('b').is_some_and(|n| n == unit)
+                })?
+                .1
+        }
     };
     if let Ok(whole) = number.parse::<u64>() {
         return whole.checked_mul(unit);
@@ -63,7 +72,9 @@ pub fn read_duration(text: &str) -> Option<Duration> {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let number: f64 = rest[..digits].parse().ok()?;
         rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
+        let letters = rest
+            .find(|c: char| c.is_ascii_digit())
+            .unwrap_or(rest.len());
         let unit = match &rest[..letters] {
             "ms" => 0.001,
             "s" => 1.0,

@@ -27,6 +27,9 @@ pub(crate) fn published(name: &str) -> Option<PathBuf> {
 pub(crate) fn loudly(text: &str) {
     use std::io::Write;
     // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
-    let line = format!("\nLOUD  {}: {text}\n", std::thread::current().name().unwrap_or("a test"));
+    let line = format!(
+        "\nLOUD  {}: {text}\n",
+        std::thread::current().name().unwrap_or("a test")
+    );
     let _ = std::io::stderr().write_all(line.as_bytes());
 }

@@ -21,7 +21,12 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
 /// Results go to standard output, everything else to standard error. The exit code is 0 when everything succeeded, 1
 /// when something failed, and 2 when the command line is invalid.
 #[derive(Parser, Debug)]
-#[command(name = "ipfs-kit", version, propagate_version = false, max_term_width = 110)]
+#[command(
+    name = "ipfs-kit",
+    version,
+    propagate_version = false,
+    max_term_width = 110
+)]
 #[command(after_help = "Examples:
   ipfs-kit demo                      a whole cluster on this machine, explained step by step
   ipfs-kit daemon                    be a peer; makes ~/.ipfs_kit when it is missing
@@ -60,9 +65,15 @@ impl Cli {
             && let lines = flat_names::meant(words, name)
             && let Some(last) = lines.last()
         {
-            return lines.iter().find_map(|line| Cli::try_parse_from(line).ok()).unwrap_or_else(|| Cli::read(last));
+            return lines
+                .iter()
+                .find_map(|line| Cli::try_parse_from(line).ok())
+                .unwrap_or_else(|| Cli::read(last));
         }
-        if !matches!(strict_error.kind(), ErrorKind::TooManyValues | ErrorKind::UnknownArgument) {
+        if !matches!(
+            strict_error.kind(),
+            ErrorKind::TooManyValues | ErrorKind::UnknownArgument
+        ) {
             strict_error.exit()
         }
         let again = with_flag_values(Cli::command()).try_get_matches_from(words);
@@ -78,7 +89,10 @@ impl Cli {
 fn with_flag_values(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => {
-            let arg = arg.action(ArgAction::Set).num_args(0..=1).require_equals(true);
+            let arg = arg
+                .action(ArgAction::Set)
+                .num_args(0..=1)
+                .require_equals(true);
             arg.default_missing_value("true").default_value("false")
         }
         _ => arg,
@@ -120,7 +134,13 @@ pub struct Common {
     #[arg(long, global = true, value_name = "ROLE", display_order = 908)]
     pub role: Option<RoleChoice>,
     /// Print no progress and no notes; commands that list CIDs print nothing else
-    #[arg(short, long, global = true, conflicts_with = "verbose", display_order = 904)]
+    #[arg(
+        short,
+        long,
+        global = true,
+        conflicts_with = "verbose",
+        display_order = 904
+    )]
     pub quiet: bool,
     /// Print more details, and debug messages on standard error
     #[arg(short, long, global = true, display_order = 905)]
@@ -128,7 +148,9 @@ pub struct Common {
 }
 
 fn cid_base(text: &str) -> Result<String, String> {
-    CidText::named(text).map(|_| text.to_owned()).map_err(|e| e.to_string())
+    CidText::named(text)
+        .map(|_| text.to_owned())
+        .map_err(|e| e.to_string())
 }
 
 fn timeout(text: &str) -> Result<Duration, String> {

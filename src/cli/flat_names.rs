@@ -7,19 +7,28 @@ use std::ffi::OsString;
 const NAMES: [(&str, &[&[&str]]); 4] = [
     ("cluster-pin", &[&["cluster", "pin", "add"]]),
     ("cluster-add", &[&["add", "--cluster"]]),
-    ("cluster-status", &[&["cluster", "pin", "status"], &["cluster", "status"]]),
+    (
+        "cluster-status",
+        &[&["cluster", "pin", "status"], &["cluster", "status"]],
+    ),
     ("cluster-peers", &[&["cluster", "peers"]]),
 ];
 
 /// The command lines that `words` may stand for, if its command `name` is a flat name.
 pub fn meant(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
     let known = NAMES.iter().find(|(flat, _)| *flat == name);
-    let (Some((_, commands)), Some(at)) = (known, words.iter().position(|word| word == name)) else {
+    let (Some((_, commands)), Some(at)) = (known, words.iter().position(|word| word == name))
+    else {
         return Vec::new();
     };
     let line = |command: &&[&str]| {
         let (before, after) = (&words[..at], &words[at + 1..]);
-        before.iter().cloned().chain(command.iter().map(OsString::from)).chain(after.iter().cloned()).collect()
+        before
+            .iter()
+            .cloned()
+            .chain(command.iter().map(OsString::from))
+            .chain(after.iter().cloned())
+            .collect()
     };
     commands.iter().map(line).collect()
 }

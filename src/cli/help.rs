@@ -17,13 +17,26 @@ const SECTIONS: [Section; 6] = [
 ];
 
 pub fn by_subject(root: Command) -> Command {
-    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
-    let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
+    let (header, literal) = (
+        root.get_styles().get_header(),
+        root.get_styles().get_literal(),
+    );
+    let width = root
+        .get_subcommands()
+        .map(|command| command.get_name().len())
+        .max()
+        .unwrap_or(0);
     let mut page = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (title, has) in SECTIONS {
         page += &format!("\n{header}{title} Commands:{header:#}\n");
-        for command in root.get_subcommands().filter(|command| has(command.get_name()) && !command.is_hide_set()) {
-            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+        for command in root
+            .get_subcommands()
+            .filter(|command| has(command.get_name()) && !command.is_hide_set())
+        {
+            let (name, about) = (
+                command.get_name(),
+                command.get_about().cloned().unwrap_or_default(),
+            );
             page += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
     }

@@ -125,6 +125,10 @@ fn start_log(command: &Subject, context: &Context) {
         return;
     }
     // fuser warns of every optional call that a file system lacks.
-    let filter = if context.common.verbose { "warn,ipfs_kit=debug" } else { "warn,fuser=error" };
+    let filter = if context.common.verbose {
+        "warn,ipfs_kit=debug"
+    } else {
+        "warn,fuser=error"
+    };
     output::log(filter);
 }

@@ -45,7 +45,11 @@ impl NodeAccess {
     /// A daemon, which may fetch from the network.
     fn remote(client: Client, context: &Context) -> NodeAccess {
         let (client, watch) = Watch::begin(context, with_global_options(client, context));
-        NodeAccess { client, opened: None, _watch: watch }
+        NodeAccess {
+            client,
+            opened: None,
+            _watch: watch,
+        }
     }
 
     /// Stops the node if it was opened for this command.
@@ -59,7 +63,11 @@ impl NodeAccess {
 /// The address of `--api-url` or its variable.
 pub fn named_api(context: &Context) -> Option<String> {
     let named = context.common.api_url.clone();
-    named.or_else(|| std::env::var(repo::API_VARIABLE).ok().filter(|url| !url.is_empty()))
+    named.or_else(|| {
+        std::env::var(repo::API_VARIABLE)
+            .ok()
+            .filter(|url| !url.is_empty())
+    })
 }
 
 /// Finds a daemon, or opens the repo in this process.
@@ -77,7 +85,9 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         return Ok(NodeAccess::remote(client, context));
     }
     if need != Need::Repo && folder == Path::new(service::REPO) {
-        return Err(Failure::new("the service is not running: start it with 'sudo systemctl start ipfs-kit'"));
+        return Err(Failure::new(
+            "the service is not running: start it with 'sudo systemctl start ipfs-kit'",
+        ));
     }
     if need == Need::Daemon || !folder.is_dir() {
         context.note_service();
@@ -90,7 +100,10 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         )));
     }
     if need == Need::Handlers && !folder.exists() {
-        context.note(&format!("note: creating the repo {}, which keeps the results of jobs", folder.display()));
+        context.note(&format!(
+            "note: creating the repo {}, which keeps the results of jobs",
+            folder.display()
+        ));
     } else {
         require_repo(&folder)?;
     }
@@ -106,7 +119,11 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     if need == Need::Handlers {
         builder = builder.task_programs(Programs::new(settings, context.search(), folder)?);
     }
-    let opened = builder.settings_search(context.search()).offline().start().await?;
+    let opened = builder
+        .settings_search(context.search())
+        .offline()
+        .start()
+        .await?;
     // Without a network there is nothing to wait for.
     Ok(NodeAccess {
         client: with_global_options(Client::in_process(opened.clone()), context),
@@ -118,17 +135,34 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
 /// The client with the token and the certificates for `--api-url`. The repo's own daemon needs neither.
 fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Failure> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    if let Some(file) = context.common.api_ca_file.clone().or_else(|| variable(CA_FILE_VARIABLE).map(PathBuf::from)) {
+    if let Some(file) = context
+        .common
+        .api_ca_file
+        .clone()
+        .or_else(|| variable(CA_FILE_VARIABLE).map(PathBuf::from))
+    {
         client = client.with_ca_file(file)?;
     }
     let file_by_variable = variable(TOKEN_FILE_VARIABLE).map(PathBuf::from);
-    let (source, token) = match (&context.common.api_token_file, variable(TOKEN_VARIABLE), &file_by_variable) {
-        (Some(file), ..) | (None, None, Some(file)) => (redact(&file.to_string_lossy()), read_token(file)),
-        (None, Some(token), _) => (TOKEN_VARIABLE.to_owned(), Ok(token.to_string_lossy().into_owned())),
+    let (source, token) = match (
+        &context.common.api_token_file,
+        variable(TOKEN_VARIABLE),
+        &file_by_variable,
+    ) {
+        (Some(file), ..) | (None, None, Some(file)) => {
+            (redact(&file.to_string_lossy()), read_token(file))
+        }
+        (None, Some(token), _) => (
+            TOKEN_VARIABLE.to_owned(),
+            Ok(token.to_string_lossy().into_owned()),
+        ),
         (None, None, None) => return Ok(client),
     };
-    let token = token.map_err(|error| Failure::new(format!("cannot read the token file {source}: {error}")))?;
-    client.with_token(&token).map_err(|error| Failure::new(format!("{source}: {error}")))
+    let token = token
+        .map_err(|error| Failure::new(format!("cannot read the token file {source}: {error}")))?;
+    client
+        .with_token(&token)
+        .map_err(|error| Failure::new(format!("{source}: {error}")))
 }
 
 /// The client with the global options.
@@ -152,7 +186,11 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
         Err(e) => return Err(ClientError::file(&file, &e).into()),
     };
     let socket = repo::api_socket(folder);
-    let client = if socket.exists() { Client::connect_socket(&socket) } else { Client::connect(&address) };
+    let client = if socket.exists() {
+        Client::connect_socket(&socket)
+    } else {
+        Client::connect(&address)
+    };
     let Ok(client) = client else { return Ok(None) };
     Ok(client.serves(folder).await.then_some(client))
 }

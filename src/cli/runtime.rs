@@ -21,7 +21,11 @@ thread_local! {
 }
 
 pub(super) fn build() -> io::Result<Runtime> {
-    Builder::new_multi_thread().enable_all().thread_keep_alive(BLOCKING_KEEP_ALIVE).on_thread_park(purge_if_due).build()
+    Builder::new_multi_thread()
+        .enable_all()
+        .thread_keep_alive(BLOCKING_KEEP_ALIVE)
+        .on_thread_park(purge_if_due)
+        .build()
 }
 
 fn purge_if_due() {

@@ -26,8 +26,15 @@ pub fn json_help<T: JsonSchema>(text: &str) -> String {
     if !LISTS_KEYS.get() {
         return String::new();
     }
-    let schema = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
-    let keys = listed(&schema.into_generator().into_root_schema_for::<T>().to_value());
+    let schema = SchemaSettings::default()
+        .for_serialize()
+        .with(|settings| settings.inline_subschemas = true);
+    let keys = listed(
+        &schema
+            .into_generator()
+            .into_root_schema_for::<T>()
+            .to_value(),
+    );
     format!("JSON:\n{keys}\n{text}")
 }
 
@@ -43,7 +50,12 @@ pub fn without_help<T>(parse: impl FnOnce() -> T) -> T {
 fn listed(schema: &Value) -> String {
     let mut keys = Vec::new();
     flatten(schema, "", &mut keys);
-    let width = |of: fn(&Key) -> &String| keys.iter().map(|key| of(key).chars().count()).max().unwrap_or(0);
+    let width = |of: fn(&Key) -> &String| {
+        keys.iter()
+            .map(|key| of(key).chars().count())
+            .max()
+            .unwrap_or(0)
+    };
     let (paths, types) = (width(|key| &key.path), width(|key| &key.types));
     let mut out = String::new();
     for key in &keys {
@@ -63,17 +75,40 @@ fn listed(schema: &Value) -> String {
 
 /// The keys of an object and of the objects in it, in the order of the struct's fields.
 fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
-    let Some(properties) = object["properties"].as_object() else { return };
+    let Some(properties) = object["properties"].as_object() else {
+        return;
+    };
     // Properties are sorted; `required` has the order of the fields, and all but those that may be absent.
-    let required: Vec<_> = object["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let optional = properties.keys().map(String::as_str).filter(|name| !required.contains(name));
+    let required: Vec<_> = object["required"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
+    let optional = properties
+        .keys()
+        .map(String::as_str)
+        .filter(|name| !required.contains(name));
     for name in required.iter().copied().chain(optional) {
         let (value, path) = (&properties[name], format!("{path}{name}"));
-        let (items, about) = (&value["items"], value["description"].as_str().unwrap_or_default());
-        let mut push = |path, types| keys.push(Key { path, types, about: about.trim_end_matches('.').to_owned() });
+        let (items, about) = (
+            &value["items"],
+            value["description"].as_str().unwrap_or_default(),
+        );
+        let mut push = |path, types| {
+            keys.push(Key {
+                path,
+                types,
+                about: about.trim_end_matches('.').to_owned(),
+            })
+        };
         match items["properties"].as_object() {
             // Its objects repeat the keys beside it.
-            Some(inner) if inner.iter().all(|(key, schema)| properties.get(key) == Some(schema)) => {
+            Some(inner)
+                if inner
+                    .iter()
+                    .all(|(key, schema)| properties.get(key) == Some(schema)) =>
+            {
                 push(format!("{path}[]"), "object".into());
             }
             Some(_) => flatten(items, &format!("{path}[]."), keys),
@@ -115,25 +150,47 @@ mod tests {
 
     /// Every command that does something itself, and the end of its help.
     fn commands(command: &Command, name: &str, out: &mut Vec<(String, String)>) {
-        let below = || command.get_subcommands().filter(|sub| sub.get_name() != "help" && !sub.is_hide_set());
+        let below = || {
+            command
+                .get_subcommands()
+                .filter(|sub| sub.get_name() != "help" && !sub.is_hide_set())
+        };
         if below().next().is_none() || command.is_args_conflicts_with_subcommands_set() {
-            out.push((name.to_owned(), command.get_after_help().map(ToString::to_string).unwrap_or_default()));
+            out.push((
+                name.to_owned(),
+                command
+                    .get_after_help()
+                    .map(ToString::to_string)
+                    .unwrap_or_default(),
+            ));
         }
-        below().for_each(|sub| commands(sub, format!("{name} {}", sub.get_name()).trim_start(), out));
+        below()
+            .for_each(|sub| commands(sub, format!("{name} {}", sub.get_name()).trim_start(), out));
     }
 
     /// The keys in a command's help as a table; `None` for a command that prints no JSON.
     fn table(help: &str) -> Option<String> {
         let mut rows = Vec::<String>::new();
-        for line in help.strip_prefix("JSON:\n")?.lines().take_while(|line| !line.is_empty()) {
-            let cells: Vec<_> = line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
+        for line in help
+            .strip_prefix("JSON:\n")?
+            .lines()
+            .take_while(|line| !line.is_empty())
+        {
+            let cells: Vec<_> = line
+                .split("  ")
+                .map(str::trim)
+                .filter(|cell| !cell.is_empty())
+                .collect();
             match (cells.as_slice(), rows.last_mut()) {
                 ([path, types, about], _) => rows.push(format!("| `{path}` | {types} | {about}")),
                 ([more], Some(row)) => row.extend([" ", more]),
                 _ => panic!("a key has a type and a description: {line:?}"),
             }
         }
-        Some(format!("| key | type | value |\n|---|---|---|\n{} |\n", rows.join(" |\n")))
+        Some(format!(
+            "| key | type | value |\n|---|---|---|\n{} |\n",
+            rows.join(" |\n")
+        ))
     }
 
     #[test]
@@ -151,8 +208,14 @@ mod tests {
                 },
             }
         }
-        let tables: String = tables.iter().map(|(names, table)| format!("\n## {names}\n\n{table}")).collect();
-        let made = format!("{tables}\n## Commands without JSON\n\n{}\n", without.join(", "));
+        let tables: String = tables
+            .iter()
+            .map(|(names, table)| format!("\n## {names}\n\n{table}"))
+            .collect();
+        let made = format!(
+            "{tables}\n## Commands without JSON\n\n{}\n",
+            without.join(", ")
+        );
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md");
         let page = fs::read_to_string(&path).unwrap();
         let (head, now) = page.split_once(MARK).expect("the mark is on the page");

@@ -36,7 +36,11 @@ pub struct BigBlocks {
 impl BigBlocks {
     /// The client, with the option applied.
     pub fn apply(self, client: Client) -> Client {
-        if self.allow_big_block { client.with_big_blocks() } else { client }
+        if self.allow_big_block {
+            client.with_big_blocks()
+        } else {
+            client
+        }
     }
 }
 
@@ -51,7 +55,11 @@ pub struct Errors {
 impl Errors {
     /// An empty collection for a command with `total` arguments.
     pub fn new(total: usize) -> Self {
-        Errors { total, failed: 0, only: None }
+        Errors {
+            total,
+            failed: 0,
+            only: None,
+        }
     }
 
     /// Adds the error of one argument.
@@ -64,7 +72,9 @@ impl Errors {
         }
         match failure.text() {
             // Most messages name the argument.
-            Some(text) if text.contains(argument) => output::write_stderr(&format!("error: {text}\n")),
+            Some(text) if text.contains(argument) => {
+                output::write_stderr(&format!("error: {text}\n"))
+            }
             Some(text) => output::write_stderr(&format!("error: {argument}: {text}\n")),
             None => {}
         }

@@ -41,25 +41,42 @@ pub fn walk_options(with_hidden: bool) -> WalkOptions {
     }
 
     let (rules, _) = IgnoreRules::parse(rules.iter().map(String::as_str));
-    WalkOptions { recursive: true, hidden: true, dereference: true, rules }
+    WalkOptions {
+        recursive: true,
+        hidden: true,
+        dereference: true,
+        rules,
+    }
 }
 
 /// A folder in the user's cache.
 pub fn cache_folder(name: &str) -> Option<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let named = std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
     let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
     Some(cache.join("ipfs_kit").join(name))
 }
 
 pub fn incremental(context: &Context, rehash: bool, request: UploadRequest) -> Incremental {
-    Incremental { cache_folder: cache_folder("files"), rehash, is_local: reach::named_api(context).is_none(), request }
+    Incremental {
+        cache_folder: cache_folder("files"),
+        rehash,
+        is_local: reach::named_api(context).is_none(),
+        request,
+    }
 }
 
 /// Removes the pins of a streamed upload, once something else keeps its content.
 pub async fn end_lease(client: &Client, owner: &str, context: &Context) {
     let request = json!({"cids": [], "owner": owner, "all": true});
-    if let Err(error) = client.post_json::<Value>("/api/v1/cluster/pins/rm", &request).await {
-        context.note(&printable(&format!("note: the pin of the owner {owner} stays for a day: {error}")));
+    if let Err(error) = client
+        .post_json::<Value>("/api/v1/cluster/pins/rm", &request)
+        .await
+    {
+        context.note(&printable(&format!(
+            "note: the pin of the owner {owner} stays for a day: {error}"
+        )));
     }
 }
 
@@ -67,18 +84,25 @@ impl Survey {
     /// Walks `root` for its upload. Fails at a link that cannot be followed.
     pub async fn of(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
         let root = root.to_owned();
-        spawn_blocking(move || Survey::walk(&root, with_hidden)).await.map_err(|_| Failure::Stopped)?
+        spawn_blocking(move || Survey::walk(&root, with_hidden))
+            .await
+            .map_err(|_| Failure::Stopped)?
     }
 
     pub fn warning(&self) -> Option<String> {
         let named = name_some(&self.hidden);
-        (!self.hidden.is_empty()).then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
+        (!self.hidden.is_empty())
+            .then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
     }
 
     fn walk(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
         let (canonical, name) = root_of(root, true)?;
         let mut walker = Walker::new(root, &name, walk_options(with_hidden));
-        let mut survey = Survey { scan: Scan::begin(), hidden: Vec::new(), roots: vec![canonical] };
+        let mut survey = Survey {
+            scan: Scan::begin(),
+            hidden: Vec::new(),
+            roots: vec![canonical],
+        };
 
         loop {
             let has_more = survey.scan.step(&mut walker);
@@ -86,10 +110,18 @@ impl Survey {
             // Before the walker's error, which says less about a broken link.
             let notes = walker.take_notes();
             for link in notes.symlinks {
-                survey.roots.push(target(&link, link.parent().unwrap_or(root))?);
+                survey
+                    .roots
+                    .push(target(&link, link.parent().unwrap_or(root))?);
             }
             for path in notes.left_out {
-                survey.hidden.push(path.strip_prefix(root).unwrap_or(&path).as_os_str().as_bytes().to_vec());
+                survey.hidden.push(
+                    path.strip_prefix(root)
+                        .unwrap_or(&path)
+                        .as_os_str()
+                        .as_bytes()
+                        .to_vec(),
+                );
             }
 
             if !has_more? {
@@ -104,11 +136,20 @@ impl Survey {
 
 /// The canonical path of a link in `folder`.
 fn target(link: &Path, folder: &Path) -> Result<PathBuf, Failure> {
-    let broken =
-        |why: String| failure(link, format!("this symbolic link cannot be followed: {why}; repair or remove it"));
+    let broken = |why: String| {
+        failure(
+            link,
+            format!("this symbolic link cannot be followed: {why}; repair or remove it"),
+        )
+    };
 
-    let target = link.canonicalize().map_err(|error| broken(error.to_string()))?;
-    if folder.canonicalize().is_ok_and(|folder| folder.starts_with(&target)) {
+    let target = link
+        .canonicalize()
+        .map_err(|error| broken(error.to_string()))?;
+    if folder
+        .canonicalize()
+        .is_ok_and(|folder| folder.starts_with(&target))
+    {
         return Err(broken("it leads to a folder that contains it".into()));
     }
     Ok(target)

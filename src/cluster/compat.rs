@@ -106,12 +106,19 @@ pub mod plan {
             };
             let mut ready: Vec<NodeId> = learners
                 .iter()
-                .filter(|l| l.applied.is_some_and(|applied| committed.saturating_sub(applied) <= MAX_LAG))
+                .filter(|l| {
+                    l.applied
+                        .is_some_and(|applied| committed.saturating_sub(applied) <= MAX_LAG)
+                })
                 .map(|l| l.node)
                 .collect();
             ready.sort_unstable();
             ready.truncate(wanted);
-            if ready.len() == wanted { ready } else { Vec::new() }
+            if ready.len() == wanted {
+                ready
+            } else {
+                Vec::new()
+            }
         }
     }
 }
@@ -124,7 +131,10 @@ mod tests {
     use crate::base::NodeId;
 
     fn learner(n: u64, applied: Option<u64>) -> Learner {
-        Learner { node: NodeId(n), applied }
+        Learner {
+            node: NodeId(n),
+            applied,
+        }
     }
 
     #[test]
@@ -132,16 +142,27 @@ mod tests {
         let two = [learner(3, Some(10)), learner(2, Some(10))];
         assert_eq!(promote(1, &two, 10), vec![NodeId(2), NodeId(3)]);
         assert_eq!(promote(3, &two, 10), vec![NodeId(2), NodeId(3)]);
-        assert!(promote(1, &two[..1], 10).is_empty(), "two voters tolerate no more than one");
+        assert!(
+            promote(1, &two[..1], 10).is_empty(),
+            "two voters tolerate no more than one"
+        );
         assert!(promote(5, &two, 10).is_empty());
         assert!(promote(0, &two, 10).is_empty(), "nothing is known yet");
-        assert_eq!(promote(2, &two, 10), vec![NodeId(2)], "one makes the number odd");
+        assert_eq!(
+            promote(2, &two, 10),
+            vec![NodeId(2)],
+            "one makes the number odd"
+        );
         assert_eq!(promote(4, &two, 10), vec![NodeId(2)]);
     }
 
     #[test]
     fn a_silent_or_lagging_learner_waits() {
-        let list = [learner(2, None), learner(3, Some(0)), learner(4, Some(5_000))];
+        let list = [
+            learner(2, None),
+            learner(3, Some(0)),
+            learner(4, Some(5_000)),
+        ];
         assert!(promote(1, &list, 5_000).is_empty());
         assert_eq!(promote(1, &list, 1_000), vec![NodeId(3), NodeId(4)]);
         // One that has applied more than this leader knows to be committed is not behind.

@@ -20,14 +20,27 @@ pub fn messages(data: &[u8]) {
         0 => {
             let text = String::from_utf8_lossy(bytes);
             if let Ok(token) = text.parse::<Token>() {
-                assert_eq!(token.to_string().parse::<Token>().expect("what was written is read"), token);
+                assert_eq!(
+                    token
+                        .to_string()
+                        .parse::<Token>()
+                        .expect("what was written is read"),
+                    token
+                );
             }
         }
         1 => drop(
-            check_round_trip::<Certificate>(bytes).map(|certificate| assert!(certificate.verify(&cluster, 1).is_err())),
+            check_round_trip::<Certificate>(bytes)
+                .map(|certificate| assert!(certificate.verify(&cluster, 1).is_err())),
         ),
-        2 => drop(check_round_trip::<SignedSpec>(bytes).map(|spec| assert!(spec.verify(&cluster, 1).is_err()))),
-        3 => drop(check_round_trip::<Receipt>(bytes).map(|receipt| assert!(receipt.verify(&cluster, 1).is_err()))),
+        2 => drop(
+            check_round_trip::<SignedSpec>(bytes)
+                .map(|spec| assert!(spec.verify(&cluster, 1).is_err())),
+        ),
+        3 => drop(
+            check_round_trip::<Receipt>(bytes)
+                .map(|receipt| assert!(receipt.verify(&cluster, 1).is_err())),
+        ),
         4 => drop(check_round_trip::<ToLeader>(bytes)),
         5 => drop(check_round_trip::<ToWorker>(bytes)),
         _ => drop(check_round_trip::<Entry>(bytes)),

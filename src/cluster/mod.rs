@@ -69,11 +69,13 @@ pub use local::options;
 pub use membership::{join::JOIN_LIMIT, recovery::Recovery, tokens};
 pub use model::alerts::{Alert, problems};
 pub use model::{
-    Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
-    Token, task::FailedAttempt, token::TOKEN_MS,
+    Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord,
+    TaskSpec, TaskState, Token, task::FailedAttempt, token::TOKEN_MS,
 };
 pub use model::{cluster_error as error, view};
-pub use options::{Assignment, BoxFuture, ClusterOptions, CopyError, DataPlane, NoData, SUSPENDED, TaskOutcome};
+pub use options::{
+    Assignment, BoxFuture, ClusterOptions, CopyError, DataPlane, NoData, SUSPENDED, TaskOutcome,
+};
 pub use raft::Timing;
 pub use tasks::reports::{MemberFit, TaskExplanation, TaskOutput};
 pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via};
@@ -133,16 +135,36 @@ impl Cluster {
         Cluster::start_by(Clock::default(), options, tasks).await
     }
 
-    async fn start_by(clock: Clock, options: ClusterOptions, tasks: &Tasks) -> Result<Cluster, ClusterError> {
-        let ClusterOptions { repo, net, data, timing } = options;
-        net.filter().set_privacy(Cluster::privacy_on_disk(repo.dir()));
-        let counts = ClusterMetrics::new(&mut net.metrics().lock().unwrap_or_else(PoisonError::into_inner));
+    async fn start_by(
+        clock: Clock,
+        options: ClusterOptions,
+        tasks: &Tasks,
+    ) -> Result<Cluster, ClusterError> {
+        let ClusterOptions {
+            repo,
+            net,
+            data,
+            timing,
+        } = options;
+        net.filter()
+            .set_privacy(Cluster::privacy_on_disk(repo.dir()));
+        let counts =
+            ClusterMetrics::new(&mut net.metrics().lock().unwrap_or_else(PoisonError::into_inner));
         let known = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the cluster's settings are read from a master again");
             MemberValues::default()
         });
         let (member_values, tasks) = (watch::Sender::new(known), tasks.child());
-        let parts = Dependencies { repo, net, data, timing, metrics: counts, clock, member_values, tasks };
+        let parts = Dependencies {
+            repo,
+            net,
+            data,
+            timing,
+            metrics: counts,
+            clock,
+            member_values,
+            tasks,
+        };
         let cluster = Cluster {
             inner: Arc::new(Inner {
                 parts,
@@ -159,7 +181,9 @@ impl Cluster {
         if let Some(file) = member_file::load(cluster.inner.parts.repo.dir())? {
             let Dependencies { net, clock, .. } = &cluster.inner.parts;
             match join::check_certificate(net, clock, &file).await {
-                Ok(()) if file.next.as_ref().is_some_and(|next| next.removed) => cluster.resume_switch(file),
+                Ok(()) if file.next.as_ref().is_some_and(|next| next.removed) => {
+                    cluster.resume_switch(file)
+                }
                 Ok(()) => cluster.begin(file).await?,
                 // The members would refuse it; without this membership it can join again.
                 Err(error) => {
@@ -195,13 +219,20 @@ impl Cluster {
     }
 
     /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run without a membership.
-    async fn begin_detached(&self, file: MemberFile, guard: OwnedMutexGuard<()>) -> Result<(), ClusterError> {
+    async fn begin_detached(
+        &self,
+        file: MemberFile,
+        guard: OwnedMutexGuard<()>,
+    ) -> Result<(), ClusterError> {
         let (cluster, (done, begun)) = (self.clone(), oneshot::channel());
-        self.inner.parts.tasks.spawn("membership start", async move {
-            let result = cluster.begin(file).await;
-            drop((guard, cluster));
-            let _ = done.send(result);
-        });
+        self.inner
+            .parts
+            .tasks
+            .spawn("membership start", async move {
+                let result = cluster.begin(file).await;
+                drop((guard, cluster));
+                let _ = done.send(result);
+            });
         begun.await.map_err(|_| ClusterError::Stopped)?
     }
 
@@ -219,13 +250,24 @@ impl Cluster {
                 && let Some(readmission) = readmission::ask(&link).await
             {
                 let why = readmission.cause.explanation();
-                tracing::warn!("the leader has removed this node because {why}; it joins again with its copies");
-                self.explain_absence(format!("it was removed because {why}, and is joining again"));
-                next = Some(NextRole { role: link.role, token: readmission.token, removed: true });
+                tracing::warn!(
+                    "the leader has removed this node because {why}; it joins again with its copies"
+                );
+                self.explain_absence(format!(
+                    "it was removed because {why}, and is joining again"
+                ));
+                next = Some(NextRole {
+                    role: link.role,
+                    token: readmission.token,
+                    removed: true,
+                });
             }
 
             if let Some(next) = next {
-                let next = NextRole { removed: true, ..next };
+                let next = NextRole {
+                    removed: true,
+                    ..next
+                };
                 if let Err(error) = link.set_next_role(Some(next.clone())) {
                     tracing::error!(%error, "the switch of roles cannot be saved in this repo");
                 }
@@ -254,7 +296,9 @@ impl Cluster {
         let Some(next) = file.next else { return };
         let cluster = Arc::downgrade(&self.inner);
         self.inner.parts.tasks.spawn("role switch", async move {
-            let Some(cluster) = cluster.upgrade().map(|inner| Cluster { inner }) else { return };
+            let Some(cluster) = cluster.upgrade().map(|inner| Cluster { inner }) else {
+                return;
+            };
 
             // The restart may have come before these steps of `ended`.
             if file.role == Role::Master {
@@ -274,7 +318,10 @@ impl Cluster {
         if let Err(error) = link.forget().and_then(|()| self.reset_topics(None)) {
             tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
         }
-        self.inner.parts.member_values.send_replace(MemberValues::default());
+        self.inner
+            .parts
+            .member_values
+            .send_replace(MemberValues::default());
     }
 
     /// Stops the membership's services.
@@ -307,7 +354,9 @@ impl Cluster {
     fn services(&self) -> Result<Arc<Services>, ClusterError> {
         let services = lock(&self.inner.services);
         let absence = || lock(&self.inner.absence).clone();
-        services.clone().ok_or_else(|| absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why }))
+        services.clone().ok_or_else(|| {
+            absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why })
+        })
     }
 
     /// Fails without a membership.
@@ -322,7 +371,10 @@ impl Cluster {
 
     fn check_not_member(&self) -> Result<(), ClusterError> {
         match self.link() {
-            Ok(link) => Err(ClusterError::AlreadyMember { cluster: link.cluster, role: link.role }),
+            Ok(link) => Err(ClusterError::AlreadyMember {
+                cluster: link.cluster,
+                role: link.role,
+            }),
             Err(_) => Ok(()),
         }
     }
@@ -355,17 +407,26 @@ impl Cluster {
     /// # Errors [`ClusterError::Token`] when the token is expired, for another cluster or for a lesser role,
     /// [`ClusterError::Clock`] when this node's wrong clock misjudges the token's expiry, [`ClusterError::Refused`]
     /// when the members refuse this node, [`ClusterError::JoinFailed`] when none can be reached.
-    pub async fn join(&self, addrs: Vec<Multiaddr>, token: &Token, role: Role) -> Result<(), ClusterError> {
+    pub async fn join(
+        &self,
+        addrs: Vec<Multiaddr>,
+        token: &Token,
+        role: Role,
+    ) -> Result<(), ClusterError> {
         let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
-        let Dependencies { repo, net, clock, .. } = &self.inner.parts;
+        let Dependencies {
+            repo, net, clock, ..
+        } = &self.inner.parts;
         let addrs = match addrs.is_empty() {
             true => discovery::find(net, &token.cluster, SEARCH_LIMIT).await,
             false => addrs,
         };
         if addrs.is_empty() {
             let reason = "no master of the cluster was found by mDNS or the DHT; name a member's address with --join";
-            return Err(ClusterError::JoinFailed { reason: reason.into() });
+            return Err(ClusterError::JoinFailed {
+                reason: reason.into(),
+            });
         }
         let request = rpc::JoinRequest {
             role,
@@ -399,7 +460,11 @@ impl Cluster {
     /// This node's membership, if it is in a cluster.
     pub fn membership(&self) -> Option<Membership> {
         let link = self.link().ok()?;
-        Some(Membership { cluster: link.cluster, role: link.role, certificate: link.certificate() })
+        Some(Membership {
+            cluster: link.cluster,
+            role: link.role,
+            certificate: link.certificate(),
+        })
     }
 
     /// The role in the membership file of the repo at `dir`, readable before the node starts; `None` without a
@@ -429,7 +494,10 @@ impl Cluster {
             Ok(Some(file)) if file.role == Role::Master => {
                 match member_file::load_key(dir) {
                     Ok(Some(key)) if key.id() == file.cluster => {}
-                    Ok(_) => out.push(("cluster/key".into(), "it is not the key of this cluster".into())),
+                    Ok(_) => out.push((
+                        "cluster/key".into(),
+                        "it is not the key of this cluster".into(),
+                    )),
                     Err(error) => out.push(("cluster/key".into(), error.to_string())),
                 }
                 if let Some(node) = file.node
@@ -463,10 +531,15 @@ impl Cluster {
 
     /// The Raft node, on masters only; for benchmarks and tools.
     pub fn raft(&self) -> Option<raft::Raft> {
-        self.link().ok()?.master.as_ref().map(|side| side.raft.clone())
+        self.link()
+            .ok()?
+            .master
+            .as_ref()
+            .map(|side| side.raft.clone())
     }
 }
 
-const HOW_TO_REJOIN: &str = "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
+const HOW_TO_REJOIN: &str =
+    "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
 /// The time limit of a search for masters by a joining node.
 const SEARCH_LIMIT: Duration = Duration::from_secs(3);

@@ -41,7 +41,8 @@ impl Settings {
                 Value::List(origins) => origins.iter().filter_map(|text| origin(text)).collect(),
                 _ => Vec::new(),
             },
-            rate_limit: limit("api.rate_limit").and_then(|rate| NonZeroU32::new(u32::try_from(rate).ok()?)),
+            rate_limit: limit("api.rate_limit")
+                .and_then(|rate| NonZeroU32::new(u32::try_from(rate).ok()?)),
             max_body: limit("api.max_body"),
         }
     }
@@ -50,7 +51,10 @@ impl Settings {
 /// An origin as browsers write it; `None` for a pattern, or a URL with more than scheme, host and port.
 pub(super) fn origin(text: &str) -> Option<String> {
     let url = url::Url::parse(text).ok()?;
-    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let port = url
+        .port()
+        .map(|port| format!(":{port}"))
+        .unwrap_or_default();
     let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
     (url.as_str().trim_end_matches('/') == origin && !origin.contains('*')).then_some(origin)
 }
@@ -61,13 +65,22 @@ mod tests {
 
     #[test]
     fn origins_are_normalised_and_patterns_refused() {
-        assert_eq!(origin("HTTPS://App.example:443/").unwrap(), "https://app.example");
+        assert_eq!(
+            origin("HTTPS://App.example:443/").unwrap(),
+            "https://app.example"
+        );
         for text in ["http://[::1]:3000", "chrome-extension://abc"] {
             assert_eq!(origin(text).unwrap(), text);
         }
-        for text in
-            ["*", "null", "localhost:3000", "https://*.example", "https://a.example/app", "http://u@a", "file://"]
-        {
+        for text in [
+            "*",
+            "null",
+            "localhost:3000",
+            "https://*.example",
+            "https://a.example/app",
+            "http://u@a",
+            "file://",
+        ] {
             assert_eq!(origin(text), None, "{text}");
         }
     }

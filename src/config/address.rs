@@ -11,14 +11,24 @@ use super::ConfigError;
 use crate::base::{Multiaddr, id_text};
 
 fn wrong(text: &str, reason: impl ToString) -> ConfigError {
-    ConfigError::Address { text: text.chars().take(200).collect(), reason: reason.to_string() }
+    ConfigError::Address {
+        text: text.chars().take(200).collect(),
+        reason: reason.to_string(),
+    }
 }
 
 /// Splits HOST:PORT (`[::1]:80` for IPv6).
 fn host_port(text: &str) -> Result<(String, u16), ConfigError> {
-    let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong(text, "the port is missing"))?;
-    let port = port.parse().map_err(|_| wrong(text, format!("'{port}' is no port (0 to 65535)")))?;
-    let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
+    let (host, port) = text
+        .rsplit_once(':')
+        .ok_or_else(|| wrong(text, "the port is missing"))?;
+    let port = port
+        .parse()
+        .map_err(|_| wrong(text, format!("'{port}' is no port (0 to 65535)")))?;
+    let host = host
+        .strip_prefix('[')
+        .and_then(|h| h.strip_suffix(']'))
+        .unwrap_or(host);
     if host.is_empty() || host.contains(['/', ' ']) {
         return Err(wrong(text, "the host is missing"));
     }
@@ -43,8 +53,13 @@ pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
 pub(crate) fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
     let is_named = matches!(address.iter().last(), Some(Protocol::P2p(_)));
-    let reason = || format!("{address} names no peer; add /p2p/PEER, as 'ipfs-kit id' there shows it");
-    if is_named { Ok(address) } else { Err(ConfigError::Setting { reason: reason() }) }
+    let reason =
+        || format!("{address} names no peer; add /p2p/PEER, as 'ipfs-kit id' there shows it");
+    if is_named {
+        Ok(address)
+    } else {
+        Err(ConfigError::Setting { reason: reason() })
+    }
 }
 
 /// A swarm listen address: an IP address with a supported transport.
@@ -53,9 +68,22 @@ pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     let parts: Vec<Protocol<'_>> = address.iter().collect();
     match parts[..] {
         [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_)]
-        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_), Protocol::Ws(_) | Protocol::Wss(_)]
-        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_), Protocol::Tls, Protocol::Ws(_)]
-        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Udp(_), Protocol::QuicV1] => Ok(address),
+        | [
+            Protocol::Ip4(_) | Protocol::Ip6(_),
+            Protocol::Tcp(_),
+            Protocol::Ws(_) | Protocol::Wss(_),
+        ]
+        | [
+            Protocol::Ip4(_) | Protocol::Ip6(_),
+            Protocol::Tcp(_),
+            Protocol::Tls,
+            Protocol::Ws(_),
+        ]
+        | [
+            Protocol::Ip4(_) | Protocol::Ip6(_),
+            Protocol::Udp(_),
+            Protocol::QuicV1,
+        ] => Ok(address),
         _ => Err(wrong(
             text,
             "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1 can be listened on",
@@ -70,9 +98,17 @@ pub(super) fn announced(text: &str) -> Result<Multiaddr, ConfigError> {
         return Ok(address);
     }
     let numbered = address.replace(0, |host| {
-        matches!(host, Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)).then(|| Protocol::Ip4([0; 4].into()))
+        matches!(
+            host,
+            Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)
+        )
+        .then(|| Protocol::Ip4([0; 4].into()))
     });
-    if numbered.is_some_and(|numbered| swarm(&numbered.to_string()).is_ok()) { Ok(address) } else { swarm(text) }
+    if numbered.is_some_and(|numbered| swarm(&numbered.to_string()).is_ok()) {
+        Ok(address)
+    } else {
+        swarm(text)
+    }
 }
 
 /// Host and port of an API: HOST:PORT, `http://HOST:PORT`, or a multiaddress with `/tcp/`.
@@ -81,7 +117,10 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
     if !text.starts_with('/') {
         let bare = text.strip_prefix("http://").unwrap_or(text);
         if bare.starts_with("https://") {
-            return Err(wrong(text, "TLS is switched on by a certificate in the settings, not by the address"));
+            return Err(wrong(
+                text,
+                "TLS is switched on by a certificate in the settings, not by the address",
+            ));
         }
         return host_port(bare.split('/').next().unwrap_or(bare));
     }
@@ -91,7 +130,9 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
         match part {
             Protocol::Ip4(ip) => host = Some(ip.to_string()),
             Protocol::Ip6(ip) => host = Some(ip.to_string()),
-            Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => host = Some(name.into_owned()),
+            Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => {
+                host = Some(name.into_owned())
+            }
             Protocol::Tcp(number) => port = Some(number),
             Protocol::Http => {}
             _ => return Err(wrong(text, "the API speaks http over TCP")),
@@ -113,19 +154,34 @@ pub(crate) enum ApiTarget {
 /// As [`api`], and `https://HOST[:PORT]`, a multiaddress that ends in `/tls/http`, `unix:PATH` or `/unix/PATH`.
 pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
     let text = text.trim();
-    let as_multiaddr = text.strip_prefix("/unix").filter(|path| path.starts_with('/'));
-    if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")).or(as_multiaddr) {
+    let as_multiaddr = text
+        .strip_prefix("/unix")
+        .filter(|path| path.starts_with('/'));
+    if let Some(path) = text
+        .strip_prefix("unix://")
+        .or(text.strip_prefix("unix:"))
+        .or(as_multiaddr)
+    {
         return Ok(ApiTarget::Unix(path.into()));
     }
     if let Some((_, rest)) = text.rsplit_once('@') {
-        return Err(wrong(&format!("…@{rest}"), "a token belongs in IPFS_KIT_API_TOKEN, not in the address"));
+        return Err(wrong(
+            &format!("…@{rest}"),
+            "a token belongs in IPFS_KIT_API_TOKEN, not in the address",
+        ));
     }
     let of_url = |rest: &str, default_port: u16| {
         let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
         let has_port = authority.contains(':') && !authority.ends_with(']');
-        if has_port { host_port(authority) } else { host_port(&format!("{authority}:{default_port}")) }
+        if has_port {
+            host_port(authority)
+        } else {
+            host_port(&format!("{authority}:{default_port}"))
+        }
     };
-    let below_tls = ["/tls/http", "/https"].iter().find_map(|suffix| text.strip_suffix(suffix));
+    let below_tls = ["/tls/http", "/https"]
+        .iter()
+        .find_map(|suffix| text.strip_suffix(suffix));
     let ((host, port), tls) = match text.split_once("://") {
         Some(("https", rest)) => (of_url(rest, 443)?, true),
         Some(("http", rest)) => (of_url(rest, 80)?, false),
@@ -137,8 +193,12 @@ pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
 /// The API's listen address.
 pub(crate) fn api_listen(text: &str) -> Result<SocketAddr, ConfigError> {
     let (host, port) = api(text)?;
-    let mut found = (host.as_str(), port).to_socket_addrs().map_err(|e| wrong(text, e))?;
-    found.next().ok_or_else(|| wrong(text, "the name has no address"))
+    let mut found = (host.as_str(), port)
+        .to_socket_addrs()
+        .map_err(|e| wrong(text, e))?;
+    found
+        .next()
+        .ok_or_else(|| wrong(text, "the name has no address"))
 }
 
 /// The listen address of an API that requires no tokens; loopback only.
@@ -147,7 +207,9 @@ pub fn api_bind(text: &str) -> Result<SocketAddr, ConfigError> {
     if address.ip().is_loopback() {
         Ok(address)
     } else {
-        Err(ConfigError::ApiNotLoopback { address: text.chars().take(200).collect() })
+        Err(ConfigError::ApiNotLoopback {
+            address: text.chars().take(200).collect(),
+        })
     }
 }
 
@@ -163,7 +225,9 @@ pub fn is_quic(address: &Multiaddr) -> bool {
 
 /// Converts a socket address to a TCP multiaddress.
 pub fn multiaddr(address: SocketAddr) -> Multiaddr {
-    Multiaddr::empty().with(address.ip().into()).with(Protocol::Tcp(address.port()))
+    Multiaddr::empty()
+        .with(address.ip().into())
+        .with(Protocol::Tcp(address.port()))
 }
 
 #[cfg(test)]
@@ -176,45 +240,86 @@ mod tests {
             ("10.0.0.1:4001", "/ip4/10.0.0.1/tcp/4001"),
             ("[::1]:4001", "/ip6/::1/tcp/4001"),
             ("master.lan:4001", "/dns/master.lan/tcp/4001"),
-            ("/ip4/10.0.0.1/udp/4001/quic-v1", "/ip4/10.0.0.1/udp/4001/quic-v1"),
+            (
+                "/ip4/10.0.0.1/udp/4001/quic-v1",
+                "/ip4/10.0.0.1/udp/4001/quic-v1",
+            ),
         ] {
             assert_eq!(peer(text).unwrap().to_string(), expected);
         }
-        for text in ["", "master", "host:", ":80", "host:99999", "/ip4/1.2.3/tcp/1", "/nonsense", "a b:3"] {
+        for text in [
+            "",
+            "master",
+            "host:",
+            ":80",
+            "host:99999",
+            "/ip4/1.2.3/tcp/1",
+            "/nonsense",
+            "a b:3",
+        ] {
             assert!(peer(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn the_api_is_found_in_urls_and_multiaddresses_and_binds_to_loopback() {
-        for text in
-            ["127.0.0.1:5001", "http://127.0.0.1:5001/", "/ip4/127.0.0.1/tcp/5001", "/ip4/127.0.0.1/tcp/5001/http"]
-        {
+        for text in [
+            "127.0.0.1:5001",
+            "http://127.0.0.1:5001/",
+            "/ip4/127.0.0.1/tcp/5001",
+            "/ip4/127.0.0.1/tcp/5001/http",
+        ] {
             assert_eq!(api(text).unwrap(), ("127.0.0.1".into(), 5001), "{text}");
         }
-        for text in ["/ip4/127.0.0.1/udp/5001", "/ip4/127.0.0.1", "https://localhost:1", "localhost"] {
+        for text in [
+            "/ip4/127.0.0.1/udp/5001",
+            "/ip4/127.0.0.1",
+            "https://localhost:1",
+            "localhost",
+        ] {
             assert!(api(text).is_err(), "{text}");
         }
         assert_eq!(api_bind("127.0.0.1:0").unwrap().port(), 0);
-        assert!(matches!(api_bind("0.0.0.0:5001"), Err(ConfigError::ApiNotLoopback { .. })));
-        assert_eq!(multiaddr("[::1]:7".parse().unwrap()).to_string(), "/ip6/::1/tcp/7");
+        assert!(matches!(
+            api_bind("0.0.0.0:5001"),
+            Err(ConfigError::ApiNotLoopback { .. })
+        ));
+        assert_eq!(
+            multiaddr("[::1]:7".parse().unwrap()).to_string(),
+            "/ip6/::1/tcp/7"
+        );
     }
 
     #[test]
     fn clients_reach_an_api_by_tls_and_by_socket() {
-        let tcp = |host: &str, port, tls| ApiTarget::Tcp { host: host.into(), port, tls };
+        let tcp = |host: &str, port, tls| ApiTarget::Tcp {
+            host: host.into(),
+            port,
+            tls,
+        };
         for (text, expected) in [
             ("node:5001", tcp("node", 5001, false)),
             ("http://node/", tcp("node", 80, false)),
             ("https://node:5001/api/v0", tcp("node", 5001, true)),
             ("https://[::1]", tcp("::1", 443, true)),
             ("/dns/node/tcp/5001/tls/http", tcp("node", 5001, true)),
-            ("unix:///run/a@b.sock", ApiTarget::Unix("/run/a@b.sock".into())),
-            ("/unix/run/api.sock", ApiTarget::Unix("/run/api.sock".into())),
+            (
+                "unix:///run/a@b.sock",
+                ApiTarget::Unix("/run/a@b.sock".into()),
+            ),
+            (
+                "/unix/run/api.sock",
+                ApiTarget::Unix("/run/api.sock".into()),
+            ),
         ] {
             assert_eq!(api_target(text).unwrap(), expected, "{text}");
         }
-        assert!(!api_target("https://me:hunter2@node").unwrap_err().to_string().contains("hunter2"));
+        assert!(
+            !api_target("https://me:hunter2@node")
+                .unwrap_err()
+                .to_string()
+                .contains("hunter2")
+        );
     }
 
     #[test]

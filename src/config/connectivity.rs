@@ -11,7 +11,8 @@ const MAX_PEM_BYTES: u64 = 1 << 20;
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
     let mut pem = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_PEM_BYTES).read_to_end(&mut pem));
-    read.map(|_| pem).map_err(|e| format!("{path} cannot be read: {e}"))
+    read.map(|_| pem)
+        .map_err(|e| format!("{path} cannot be read: {e}"))
 }
 
 impl Settings {
@@ -19,30 +20,48 @@ impl Settings {
     pub fn connectivity(&self, _config: &Config) -> Result<Connectivity, ConfigError> {
         let mut connectivity = Connectivity::default();
         if let Value::Text(profile) = self.get("network.profile") {
-            connectivity.profile = profile.parse().map_err(|reason| ConfigError::Setting { reason })?;
+            connectivity.profile = profile
+                .parse()
+                .map_err(|reason| ConfigError::Setting { reason })?;
         }
         if let Value::List(peers) = self.get("discovery.peering") {
-            connectivity.peering = peers.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
+            connectivity.peering = peers
+                .iter()
+                .map(|text| address::peer(text))
+                .collect::<Result<_, _>>()?;
         }
         if let Value::Text(name) = self.get("discovery.rendezvous") {
             connectivity.rendezvous = Some(name);
         }
         if let Value::List(filters) = self.get("network.filters") {
-            let filters = filters.iter().map(|text| text.parse().map_err(|reason| ConfigError::Setting { reason }));
+            let filters = filters.iter().map(|text| {
+                text.parse()
+                    .map_err(|reason| ConfigError::Setting { reason })
+            });
             connectivity.filters = filters.collect::<Result<_, _>>()?;
         }
         if let Value::Text(what) = self.get("network.provide") {
             connectivity.provide_all = Some(what == "all");
         }
         if let Value::Text(chain) = self.get("swarm.certificate") {
-            let key = if let Value::Text(key) = self.get("swarm.certificate_key") { key } else { chain.clone() };
-            let certificate =
-                read_pem(&chain).and_then(|chain| WebSocketCertificate::from_pem(&chain, &read_pem(&key)?));
-            let unusable = |reason| ConfigError::Setting { reason: format!("swarm.certificate: {reason}") };
+            let key = if let Value::Text(key) = self.get("swarm.certificate_key") {
+                key
+            } else {
+                chain.clone()
+            };
+            let certificate = read_pem(&chain)
+                .and_then(|chain| WebSocketCertificate::from_pem(&chain, &read_pem(&key)?));
+            let unusable = |reason| ConfigError::Setting {
+                reason: format!("swarm.certificate: {reason}"),
+            };
             connectivity.certificate = Some(certificate.map_err(unusable)?);
         }
-        let count =
-            |name| self.get(name).number().and_then(|number| u32::try_from(number).ok()).filter(|count| *count > 0);
+        let count = |name| {
+            self.get(name)
+                .number()
+                .and_then(|number| u32::try_from(number).ok())
+                .filter(|count| *count > 0)
+        };
         connectivity.connections_per_address = count("swarm.connections_per_address");
         connectivity.low_water = count("swarm.low_water");
         let rate = |name| match self.get(name) {

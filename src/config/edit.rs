@@ -5,21 +5,39 @@ use super::tree::{Content, Entry, Node, parse};
 /// Sets the setting `path` to `value`, one word or several; returns the new text.
 ///
 /// Fails if the file cannot be parsed, or if its syntax does not allow the change.
-pub fn set(text: &str, path: &[&str], value: &[String], list: bool, json: bool) -> Result<String, String> {
-    let before =
-        parse(text).map_err(|wrong| format!("{}:{}: {}", wrong.position.line, wrong.position.column, wrong.reason))?;
-    if json && !text.trim().is_empty() && !matches!(before.content, Content::Map { flow: true, .. }) {
+pub fn set(
+    text: &str,
+    path: &[&str],
+    value: &[String],
+    list: bool,
+    json: bool,
+) -> Result<String, String> {
+    let before = parse(text).map_err(|wrong| {
+        format!(
+            "{}:{}: {}",
+            wrong.position.line, wrong.position.column, wrong.reason
+        )
+    })?;
+    if json && !text.trim().is_empty() && !matches!(before.content, Content::Map { flow: true, .. })
+    {
         return Err("this is no JSON: it does not begin with '{'".into());
     }
     let edited = match find(&before, path) {
         (Some(node), _) => replace(text, node, &render(value, list, json)),
-        (None, (map, depth, indent)) => insert(text, map, &path[depth..], indent, value, list, json),
+        (None, (map, depth, indent)) => {
+            insert(text, map, &path[depth..], indent, value, list, json)
+        }
     };
     // Check by parsing: the setting has its new value, and all others are unchanged.
     let wanted = path.join(".");
     let others = |root: &Node| -> Vec<(String, String)> {
-        let leaves = root.leaves().into_iter().map(|(path, _, node)| (path.join("."), words(node).join("\n")));
-        leaves.filter(|(name, value)| *name != wanted && !value.is_empty()).collect()
+        let leaves = root
+            .leaves()
+            .into_iter()
+            .map(|(path, _, node)| (path.join("."), words(node).join("\n")));
+        leaves
+            .filter(|(name, value)| *name != wanted && !value.is_empty())
+            .collect()
     };
     let fine = parse(&edited).is_ok_and(|after| {
         let is = find(&after, path).0.map(words);
@@ -27,7 +45,9 @@ pub fn set(text: &str, path: &[&str], value: &[String], list: bool, json: bool) 
     });
     match fine {
         true => Ok(edited),
-        false => Err(format!("the file is written in a way in which {wanted} cannot be changed; change it by hand")),
+        false => Err(format!(
+            "the file is written in a way in which {wanted} cannot be changed; change it by hand"
+        )),
     }
 }
 
@@ -46,8 +66,13 @@ pub fn words(node: &Node) -> Vec<String> {
 fn find<'a>(root: &'a Node, path: &[&str]) -> (Option<&'a Node>, (&'a Node, usize, usize)) {
     let (mut node, mut depth, mut indent) = (root, 0, 0);
     loop {
-        let Content::Map { entries, .. } = &node.content else { return (None, (node, depth, indent)) };
-        let Some(entry) = path.get(depth).and_then(|name| entries.iter().find(|entry| entry.key == *name)) else {
+        let Content::Map { entries, .. } = &node.content else {
+            return (None, (node, depth, indent));
+        };
+        let Some(entry) = path
+            .get(depth)
+            .and_then(|name| entries.iter().find(|entry| entry.key == *name))
+        else {
             return (None, (node, depth, indent));
         };
         depth += 1;
@@ -72,13 +97,23 @@ fn replace(text: &str, node: &Node, value: &str) -> String {
     let line = &before[before.rfind('\n').map_or(0, |at| at + 1)..];
     let space = match before.chars().last() {
         Some(':') => " ",
-        _ if matches!(node.content, Content::List(_)) && line.trim().is_empty() && start > 0 => "  ",
+        _ if matches!(node.content, Content::List(_)) && line.trim().is_empty() && start > 0 => {
+            "  "
+        }
         _ => "",
     };
     format!("{before}{space}{value}{}", &text[end..])
 }
 
-fn insert(text: &str, map: &Node, names: &[&str], indent: usize, value: &[String], list: bool, json: bool) -> String {
+fn insert(
+    text: &str,
+    map: &Node,
+    names: &[&str],
+    indent: usize,
+    value: &[String],
+    list: bool,
+    json: bool,
+) -> String {
     let (flow, entries): (bool, &[Entry]) = match &map.content {
         Content::Map { entries, flow } => (*flow, entries),
         _ => (false, &[]),
@@ -91,14 +126,27 @@ fn insert(text: &str, map: &Node, names: &[&str], indent: usize, value: &[String
         let new = nested(names, &rendered);
         return match (entries.first(), entries.last()) {
             (Some(first), Some(last)) => {
-                let (at, gap) = (last.value.span.end, &text[map.span.start + 1..first.span.start]);
-                let gap = if gap.trim().is_empty() && !gap.is_empty() { gap } else { " " };
+                let (at, gap) = (
+                    last.value.span.end,
+                    &text[map.span.start + 1..first.span.start],
+                );
+                let gap = if gap.trim().is_empty() && !gap.is_empty() {
+                    gap
+                } else {
+                    " "
+                };
                 format!("{},{gap}{new}{}", &text[..at], &text[at..])
             }
-            _ => format!("{}{new}{}", &text[..map.span.start + 1], &text[map.span.start + 1..]),
+            _ => format!(
+                "{}{new}{}",
+                &text[..map.span.start + 1],
+                &text[map.span.start + 1..]
+            ),
         };
     }
-    let indent = entries.first().map_or(indent, |first| first.position.column - 1);
+    let indent = entries
+        .first()
+        .map_or(indent, |first| first.position.column - 1);
     let at = match entries.last() {
         Some(last) => last.value.span.end,
         None => map.span.end,
@@ -110,10 +158,18 @@ fn insert(text: &str, map: &Node, names: &[&str], indent: usize, value: &[String
         new.push_str(&format!("\n{}{name}:", " ".repeat(indent + 2 * depth)));
     }
     new.push_str(&format!(" {rendered}"));
-    let new = if at == 0 { format!("{}\n", new.trim_start_matches('\n')) } else { new };
+    let new = if at == 0 {
+        format!("{}\n", new.trim_start_matches('\n'))
+    } else {
+        new
+    };
     let rest = &text[at..];
     let new = if rest.is_empty() && at > 0 {
-        let new = if text.ends_with('\n') { new.trim_start_matches('\n') } else { &new };
+        let new = if text.ends_with('\n') {
+            new.trim_start_matches('\n')
+        } else {
+            &new
+        };
         format!("{new}\n")
     } else {
         new
@@ -133,7 +189,11 @@ fn render(value: &[String], list: bool, json: bool) -> String {
     let one = |text: &String| {
         let number = json && text.parse::<u64>().is_ok_and(|n| n.to_string() == *text);
         let flag = json && matches!(text.as_str(), "true" | "false");
-        if number || flag || (!json && plain(text)) { text.clone() } else { quoted(text) }
+        if number || flag || (!json && plain(text)) {
+            text.clone()
+        } else {
+            quoted(text)
+        }
     };
     match list {
         true => format!("[{}]", value.iter().map(one).collect::<Vec<_>>().join(", ")),
@@ -143,8 +203,13 @@ fn render(value: &[String], list: bool, json: bool) -> String {
 
 /// Whether the text needs no quotes in YAML, also in a list.
 fn plain(text: &str) -> bool {
-    let first = text.chars().next().is_some_and(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '~'));
-    let others = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._~+@=:-".contains(c));
+    let first = text
+        .chars()
+        .next()
+        .is_some_and(|c| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '~'));
+    let others = text
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/._~+@=:-".contains(c));
     first && others && !text.ends_with(':') && text != "~"
 }
 
@@ -164,20 +229,38 @@ mod tests {
     #[test]
     fn other_lines_are_unchanged() {
         let text = "# mine\nrole: worker   # for now\n\nswarm: # the net\n  connections: 7 # few\n\n# the end\n";
-        assert_eq!(set_one(text, "role", "master"), text.replace("worker ", "master "));
-        assert_eq!(set_one(text, "swarm.connections", "80"), text.replace("7 #", "80 #"));
-        assert_eq!(set_one(text, "swarm.known_peers", "9"), text.replace("# few\n", "# few\n  known_peers: 9\n"));
+        assert_eq!(
+            set_one(text, "role", "master"),
+            text.replace("worker ", "master ")
+        );
+        assert_eq!(
+            set_one(text, "swarm.connections", "80"),
+            text.replace("7 #", "80 #")
+        );
+        assert_eq!(
+            set_one(text, "swarm.known_peers", "9"),
+            text.replace("# few\n", "# few\n  known_peers: 9\n")
+        );
         assert_eq!(
             set_one(text, "logging.level", "debug"),
             text.replace("# few\n", "# few\nlogging:\n  level: debug\n")
         );
         assert_eq!(set_one("", "a.b", "c"), "a:\n  b: c\n");
-        assert_eq!(set_one("# only words\n", "a.b", "c"), "# only words\na:\n  b: c\n");
+        assert_eq!(
+            set_one("# only words\n", "a.b", "c"),
+            "# only words\na:\n  b: c\n"
+        );
         assert_eq!(set_one("x: 1", "a", "c"), "x: 1\na: c\n");
-        assert_eq!(set_one("swarm:\nrole: worker\n", "swarm.x", "c"), "swarm:\n  x: c\nrole: worker\n");
+        assert_eq!(
+            set_one("swarm:\nrole: worker\n", "swarm.x", "c"),
+            "swarm:\n  x: c\nrole: worker\n"
+        );
         assert_eq!(set_one("swarm:\n", "swarm", "c"), "swarm: c\n");
         assert_eq!(set_one("a: {b: 1}\n", "a.c", "2"), "a: {b: 1, \"c\": 2}\n");
-        assert_eq!(set_one("a: x\n", "a", "two words: here"), "a: \"two words: here\"\n");
+        assert_eq!(
+            set_one("a: x\n", "a", "two words: here"),
+            "a: \"two words: here\"\n"
+        );
     }
 
     #[test]
@@ -192,7 +275,10 @@ mod tests {
             "m: 1\n",
         ] {
             let edited = set(text, &["l"], &values, true, false).unwrap();
-            assert!(edited.contains("[/ip4/1.2.3.4/tcp/1, \"b c\"]") && edited.contains("m: 1\n"), "{edited}");
+            assert!(
+                edited.contains("[/ip4/1.2.3.4/tcp/1, \"b c\"]") && edited.contains("m: 1\n"),
+                "{edited}"
+            );
         }
     }
 
@@ -207,7 +293,8 @@ mod tests {
             "{\"a\": {\"b\": 1}}",
         ] {
             let edited = set(text, &["a", "b"], &["say \"hi\"".to_owned()], false, true).unwrap();
-            let value: serde_json::Value = serde_json::from_str(&edited).unwrap_or_else(|e| panic!("{edited}: {e}"));
+            let value: serde_json::Value =
+                serde_json::from_str(&edited).unwrap_or_else(|e| panic!("{edited}: {e}"));
             assert_eq!(value["a"]["b"], "say \"hi\"", "{edited}");
             assert_eq!(value.get("x").is_some(), text.contains("\"x\""), "{edited}");
             let edited = set(text, &["a", "b"], &["12".to_owned()], false, true).unwrap();
@@ -217,7 +304,11 @@ mod tests {
 
     #[test]
     fn unsupported_edits_are_refused() {
-        assert!(set("a: [1\n", &["a"], &["1".into()], false, false).unwrap_err().starts_with("1:4: "));
+        assert!(
+            set("a: [1\n", &["a"], &["1".into()], false, false)
+                .unwrap_err()
+                .starts_with("1:4: ")
+        );
         assert!(set("a: word\n", &["a", "b"], &["1".into()], false, false).is_err());
     }
 

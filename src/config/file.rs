@@ -20,17 +20,31 @@ impl Search {
         edit: impl FnOnce(&Path, &str) -> Result<String, ConfigError>,
     ) -> Result<(PathBuf, String), ConfigError> {
         let nowhere = "no file to write to: name one with --config, or a repo with --repo";
-        let path = self.target()?.ok_or_else(|| ConfigError::Setting { reason: nowhere.into() })?;
+        let path = self.target()?.ok_or_else(|| ConfigError::Setting {
+            reason: nowhere.into(),
+        })?;
         // A symbolic link stays; its target is changed.
         let path = path.canonicalize().unwrap_or(path);
-        let failed = |error: io::Error| ConfigError::File { file: path.clone(), reason: with_advice(&path, &error) };
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let failed = |error: io::Error| ConfigError::File {
+            file: path.clone(),
+            reason: with_advice(&path, &error),
+        };
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
         if !folder.exists() {
             let remedy = "make a repo with 'ipfs-kit init', or name another file with --config";
-            return Err(ConfigError::Setting { reason: format!("there is no folder {}: {remedy}", folder.display()) });
+            return Err(ConfigError::Setting {
+                reason: format!("there is no folder {}: {remedy}", folder.display()),
+            });
         }
-        if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
-            let reason = "it is a device, pipe or socket, and would be replaced; name an ordinary file";
+        if path
+            .metadata()
+            .is_ok_and(|found| !found.is_file() && !found.is_dir())
+        {
+            let reason =
+                "it is a device, pipe or socket, and would be replaced; name an ordinary file";
             return Err(failed(io::Error::other(reason)));
         }
         // The lock is on the folder, because the file is replaced; some file systems have none.
@@ -48,9 +62,15 @@ impl Search {
 }
 
 fn with_advice(path: &Path, error: &io::Error) -> String {
-    let is_denied = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem);
+    let is_denied = matches!(
+        error.kind(),
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+    );
     if is_denied && path.starts_with(SYSTEM_FOLDER) && !rustix::process::geteuid().is_root() {
-        return format!("{}; change it as root, with 'sudo ipfs-kit config set'", error.kind());
+        return format!(
+            "{}; change it as root, with 'sudo ipfs-kit config set'",
+            error.kind()
+        );
     }
     error.to_string()
 }
@@ -58,11 +78,15 @@ fn with_advice(path: &Path, error: &io::Error) -> String {
 /// Gives `new` the owner, group and mode of the file that it replaces.
 fn keep_access(new: &File, old: &Metadata) -> io::Result<()> {
     // Only root can give a file away. Without that, the former owner reads it by its group or as anyone does.
-    let has_owner = new.metadata()?.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
+    let has_owner =
+        new.metadata()?.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
     let has_group = fchown(new, None, Some(old.gid())).is_ok();
     let read_bits = if has_group { 0o044 } else { 0o004 };
     if !has_owner && old.mode() & read_bits == 0 {
-        return Err(io::Error::other(format!("it belongs to user {}; change it as that user", old.uid())));
+        return Err(io::Error::other(format!(
+            "it belongs to user {}; change it as that user",
+            old.uid()
+        )));
     }
     new.set_permissions(old.permissions())
 }
@@ -74,8 +98,18 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
     }
 
     // A folder with nothing but this file is prepared for a repo.
-    let is_prepared = fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != "lost+found").count() <= 1;
-    let owner = repo_owner(folder).or_else(|| folder.metadata().ok().filter(|_| is_prepared).map(|found| found.uid()));
+    let is_prepared = fs::read_dir(folder)?
+        .flatten()
+        .filter(|entry| entry.file_name() != "lost+found")
+        .count()
+        <= 1;
+    let owner = repo_owner(folder).or_else(|| {
+        folder
+            .metadata()
+            .ok()
+            .filter(|_| is_prepared)
+            .map(|found| found.uid())
+    });
     if let Some(owner) = owner.filter(|owner| *owner != 0) {
         return fchown(new, Some(owner), None);
     }
@@ -90,7 +124,10 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
 
 /// A new file is private; an existing one keeps its readers.
 fn replace(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let mut new = tempfile::Builder::new().prefix(".ipfs-kit-").suffix(".part").tempfile_in(folder)?;
+    let mut new = tempfile::Builder::new()
+        .prefix(".ipfs-kit-")
+        .suffix(".part")
+        .tempfile_in(folder)?;
     new.write_all(text.as_bytes())?;
     match fs::metadata(path) {
         Ok(old) => keep_access(new.as_file(), &old)?,

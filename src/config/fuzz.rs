@@ -18,11 +18,20 @@ pub fn settings(data: &[u8]) {
     match tree::parse(text) {
         Ok(root) => {
             for (_, position, node) in root.leaves() {
-                assert!(text.get(node.span.clone()).is_some(), "{:?} in {text:?}", node.span);
-                assert!(position.line >= 1 && position.column >= 1 && position.line <= lines, "{position:?}");
+                assert!(
+                    text.get(node.span.clone()).is_some(),
+                    "{:?} in {text:?}",
+                    node.span
+                );
+                assert!(
+                    position.line >= 1 && position.column >= 1 && position.line <= lines,
+                    "{position:?}"
+                );
             }
         }
-        Err(wrong) => assert!(wrong.position.line >= 1 && wrong.position.column >= 1 && !wrong.reason.is_empty()),
+        Err(wrong) => assert!(
+            wrong.position.line >= 1 && wrong.position.column >= 1 && !wrong.reason.is_empty()
+        ),
     }
     for file in ["f.yaml", "f.json"] {
         let path = Path::new(file);
@@ -31,9 +40,12 @@ pub fn settings(data: &[u8]) {
             let _ = settings.config("/r");
         }
         let (name, value) = change.split_once(' ').unwrap_or((change, "1"));
-        let Some(key) = KEYS.iter().find(|key| key.name == name) else { continue };
+        let Some(key) = KEYS.iter().find(|key| key.name == name) else {
+            continue;
+        };
         if let Ok(edited) = settings::set(path, text, key, value) {
-            settings::set(path, &edited, key, value).expect("what was changed can be changed again");
+            settings::set(path, &edited, key, value)
+                .expect("what was changed can be changed again");
         }
     }
 }

@@ -68,10 +68,18 @@ impl Hosts {
                 "path" => HostKind::Path,
                 "subdomain" => HostKind::Subdomain,
                 "dnslink" => HostKind::DnsLink,
-                other => return Err(format!("has '{other}' after '=' instead of path, subdomain or dnslink")),
+                other => {
+                    return Err(format!(
+                        "has '{other}' after '=' instead of path, subdomain or dnslink"
+                    ));
+                }
             };
-            let host = url::Host::parse(name.trim().trim_end_matches('.')).ok().filter(|_| !name.contains('*'));
-            let host = host.ok_or_else(|| format!("has '{name}' instead of a host without scheme, port or '*'"))?;
+            let host = url::Host::parse(name.trim().trim_end_matches('.'))
+                .ok()
+                .filter(|_| !name.contains('*'));
+            let host = host.ok_or_else(|| {
+                format!("has '{name}' instead of a host without scheme, port or '*'")
+            })?;
             hosts.known.push((host.to_string(), kind));
         }
         Ok(hosts)
@@ -83,20 +91,30 @@ fn listen_address(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
     if text == "off" {
         return Ok(None);
     }
-    let found = address::api(text)?.to_socket_addrs().ok().and_then(|mut found| found.next());
-    found.map(Some).ok_or_else(|| ConfigError::Setting { reason: format!("the host in '{text}' has no address") })
+    let found = address::api(text)?
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut found| found.next());
+    found.map(Some).ok_or_else(|| ConfigError::Setting {
+        reason: format!("the host in '{text}' has no address"),
+    })
 }
 
 impl Settings {
     /// The options of the gateway; `flag` replaces `gateway.address`.
-    pub(crate) fn gateway(&self, config: &Config, flag: Option<&str>) -> Result<GatewayOptions, ConfigError> {
+    pub(crate) fn gateway(
+        &self,
+        config: &Config,
+        flag: Option<&str>,
+    ) -> Result<GatewayOptions, ConfigError> {
         let wrong = |reason| ConfigError::Setting { reason };
         let number = |name| self.get(name).number().unwrap_or(0);
         let file = |name| match self.get(name) {
             Value::Text(path) => Some(config.path(Path::new(&path), std::env::var_os("HOME"))),
             _ => None,
         };
-        let is_default = keys::find("gateway.address").is_some_and(|key| self.origin(key) == Origin::Default);
+        let is_default =
+            keys::find("gateway.address").is_some_and(|key| self.origin(key) == Origin::Default);
         let serve = match self.get("gateway.serve").to_string().as_str() {
             "local" => Serve::Local,
             "cluster" => Serve::Cluster,
@@ -106,18 +124,28 @@ impl Settings {
             address: listen_address(flag.unwrap_or(&self.get("gateway.address").to_string()))?,
             is_default_address: is_default && flag.is_none(),
             serve,
-            routing: self.get("gateway.routing").number().map_or(serve == Serve::All, |flag| flag == 1),
+            routing: self
+                .get("gateway.routing")
+                .number()
+                .map_or(serve == Serve::All, |flag| flag == 1),
             hosts: match self.get("gateway.hosts") {
-                Value::List(items) => Hosts::parse(&items).map_err(|why| wrong(format!("gateway.hosts {why}")))?,
+                Value::List(items) => {
+                    Hosts::parse(&items).map_err(|why| wrong(format!("gateway.hosts {why}")))?
+                }
                 _ => Hosts::default(),
             },
             tls: match (file("gateway.certificate"), file("gateway.certificate_key")) {
                 (Some(certificate), key) => Some((certificate.clone(), key.unwrap_or(certificate))),
-                (None, Some(_)) => return Err(wrong("gateway.certificate_key needs gateway.certificate".into())),
+                (None, Some(_)) => {
+                    return Err(wrong(
+                        "gateway.certificate_key needs gateway.certificate".into(),
+                    ));
+                }
                 (None, None) => None,
             },
             timeout: Duration::from_millis(number("gateway.timeout")),
-            max_duration: Some(Duration::from_millis(number("gateway.max_duration"))).filter(|limit| !limit.is_zero()),
+            max_duration: Some(Duration::from_millis(number("gateway.max_duration")))
+                .filter(|limit| !limit.is_zero()),
             max_requests: number("gateway.max_requests") as usize,
         })
     }

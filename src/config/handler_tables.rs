@@ -13,8 +13,7 @@ use super::{
 };
 
 const SETTING: &str = "tasks.handlers";
-const FIELDS: &str =
-    "command, env, files, read, write, sandbox, deterministic, slots, time_limit, grace, memory, processes and disk";
+const FIELDS: &str = "command, env, files, read, write, sandbox, deterministic, slots, time_limit, grace, memory, processes and disk";
 /// Shown for the value of an environment variable, which may be a secret.
 const HIDDEN: &str = "(hidden)";
 
@@ -46,18 +45,38 @@ impl HandlerTable {
                 format!("has no table for '{kind}'; write 'command: [PROGRAM]' below it"),
             ));
         };
-        let mut table = HandlerTable { sandbox: true, ..HandlerTable::default() };
-        for Entry { key, position, value, .. } in entries {
-            table.set(key, value).map_err(|why| wrong(*position, format!("has '{kind}', whose '{key}' {why}")))?;
+        let mut table = HandlerTable {
+            sandbox: true,
+            ..HandlerTable::default()
+        };
+        for Entry {
+            key,
+            position,
+            value,
+            ..
+        } in entries
+        {
+            table
+                .set(key, value)
+                .map_err(|why| wrong(*position, format!("has '{kind}', whose '{key}' {why}")))?;
         }
         keys::check_handler(kind, &table.command).map_err(|why| wrong(node.position, why))?;
         Ok(table)
     }
 
     fn set(&mut self, field: &str, node: &Node) -> Result<(), String> {
-        let read =
-            |shape: Shape| shape.read(&word(node)?).map_err(|why| format!("{why}; allowed: {}", shape.allowed()));
-        let limit = || read(keys::find(&format!("tasks.{field}")).expect("each limit is a setting too").shape);
+        let read = |shape: Shape| {
+            shape
+                .read(&word(node)?)
+                .map_err(|why| format!("{why}; allowed: {}", shape.allowed()))
+        };
+        let limit = || {
+            read(
+                keys::find(&format!("tasks.{field}"))
+                    .expect("each limit is a setting too")
+                    .shape,
+            )
+        };
         match field {
             "command" => self.command = words(node)?,
             "env" => self.env = variables(node)?,
@@ -67,7 +86,13 @@ impl HandlerTable {
             "sandbox" => self.sandbox = value::flag(&read(Shape::Flag)?)?,
             "deterministic" => self.deterministic = value::flag(&read(Shape::Flag)?)?,
             "slots" => self.slots = Some(value::small(&read(Shape::Number(1, 1_024))?)?),
-            "grace" => self.grace = Some(value::span(&read(Shape::Time { min_ms: 0, max_ms: 600_000, zero: false })?)?),
+            "grace" => {
+                self.grace = Some(value::span(&read(Shape::Time {
+                    min_ms: 0,
+                    max_ms: 600_000,
+                    zero: false,
+                })?)?)
+            }
             "time_limit" => self.time = Some(value::span(&limit()?)?),
             "memory" => self.memory = limit()?.number(),
             "processes" => self.processes = limit()?.number(),
@@ -87,7 +112,9 @@ fn word(node: &Node) -> Result<String, String> {
 }
 
 fn words(node: &Node) -> Result<Vec<String>, String> {
-    let Content::List(items) = &node.content else { return Err("is no list such as [a, b]".into()) };
+    let Content::List(items) = &node.content else {
+        return Err("is no list such as [a, b]".into());
+    };
     items.iter().map(word).collect()
 }
 
@@ -100,9 +127,13 @@ fn paths(node: &Node) -> Result<Vec<PathBuf>, String> {
 }
 
 fn variables(node: &Node) -> Result<BTreeMap<String, String>, String> {
-    let Content::Map { entries, .. } = &node.content else { return Err("is no table such as {NAME: value}".into()) };
+    let Content::Map { entries, .. } = &node.content else {
+        return Err("is no table such as {NAME: value}".into());
+    };
     let variable = |Entry { key, value, .. }: &Entry| match word(value)? {
-        _ if key.is_empty() || key.contains(['=', '\0']) => Err("has a wrong name; write NAME: value".into()),
+        _ if key.is_empty() || key.contains(['=', '\0']) => {
+            Err("has a wrong name; write NAME: value".into())
+        }
         text if text == HIDDEN => Err(format!("has {HIDDEN} in place of the value of {key}")),
         text => Ok((key.clone(), text)),
     };
@@ -113,21 +144,35 @@ fn json(node: &Node) -> Json {
     match &node.content {
         Content::Scalar(text) => text.as_str().into(),
         Content::List(items) => items.iter().map(json).collect(),
-        Content::Map { entries, .. } => entries.iter().map(|entry| (entry.key.clone(), json(&entry.value))).collect(),
+        Content::Map { entries, .. } => entries
+            .iter()
+            .map(|entry| (entry.key.clone(), json(&entry.value)))
+            .collect(),
     }
 }
 
 /// The kind and the JSON of an item that stands for a table.
 pub(super) fn split(item: &str) -> Option<(&str, &str)> {
-    item.split_once('=').filter(|(_, table)| table.starts_with('{'))
+    item.split_once('=')
+        .filter(|(_, table)| table.starts_with('{'))
 }
 
 /// Reads an item of either form.
 pub(super) fn item(text: &str) -> Result<(String, HandlerTable), String> {
     let Some((kind, table)) = split(text) else {
-        return keys::handler(text).map(|(kind, command)| (kind, HandlerTable { command, ..HandlerTable::default() }));
+        return keys::handler(text).map(|(kind, command)| {
+            (
+                kind,
+                HandlerTable {
+                    command,
+                    ..HandlerTable::default()
+                },
+            )
+        });
     };
-    let table = tree::parse(table).and_then(|node| HandlerTable::read(kind, &node)).map_err(|wrong| wrong.reason)?;
+    let table = tree::parse(table)
+        .and_then(|node| HandlerTable::read(kind, &node))
+        .map_err(|wrong| wrong.reason)?;
     Ok((kind.into(), table))
 }
 
@@ -138,12 +183,18 @@ pub(super) fn fold(mut root: Node) -> Result<Node, ParseError> {
 }
 
 fn fold_below(node: &mut Node, path: &str) -> Result<(), ParseError> {
-    let Content::Map { entries, .. } = &mut node.content else { return Ok(()) };
+    let Content::Map { entries, .. } = &mut node.content else {
+        return Ok(());
+    };
     for Entry { key, value, .. } in entries {
         match path.strip_prefix(key.as_str()) {
             Some("") if !matches!(value.content, Content::Scalar(_)) => {
                 let items = items(value)?;
-                value.content = if items.is_empty() { Content::Scalar(String::new()) } else { Content::List(items) };
+                value.content = if items.is_empty() {
+                    Content::Scalar(String::new())
+                } else {
+                    Content::List(items)
+                };
             }
             Some(rest) if rest.starts_with('.') => fold_below(value, &rest[1..])?,
             _ => {}
@@ -154,12 +205,22 @@ fn fold_below(node: &mut Node, path: &str) -> Result<(), ParseError> {
 
 fn items(node: &Node) -> Result<Vec<Node>, ParseError> {
     let folded = |Entry { key, value, .. }: &Entry| match HandlerTable::read(key, value) {
-        Ok(_) => Ok(Node { content: Content::Scalar(format!("{key}={}", json(value))), ..value.clone() }),
-        Err(ParseError { position, reason }) => Err(ParseError { position, reason: format!("{SETTING} {reason}") }),
+        Ok(_) => Ok(Node {
+            content: Content::Scalar(format!("{key}={}", json(value))),
+            ..value.clone()
+        }),
+        Err(ParseError { position, reason }) => Err(ParseError {
+            position,
+            reason: format!("{SETTING} {reason}"),
+        }),
     };
     match &node.content {
         Content::Scalar(_) => Ok(vec![node.clone()]),
-        Content::List(list) => Ok(list.iter().map(items).collect::<Result<Vec<_>, _>>()?.concat()),
+        Content::List(list) => Ok(list
+            .iter()
+            .map(items)
+            .collect::<Result<Vec<_>, _>>()?
+            .concat()),
         Content::Map { entries, .. } => entries.iter().map(folded).collect(),
     }
 }
@@ -169,13 +230,20 @@ pub(super) fn redact(name: &str, value: Value) -> Value {
     let hide = |item: &str| {
         let (kind, table) = split(item)?;
         let mut table = json(&tree::parse(table).ok()?);
-        table.get_mut("env")?.as_object_mut()?.values_mut().for_each(|value| *value = HIDDEN.into());
+        table
+            .get_mut("env")?
+            .as_object_mut()?
+            .values_mut()
+            .for_each(|value| *value = HIDDEN.into());
         Some(format!("{kind}={table}"))
     };
     match value {
-        Value::List(items) if name == SETTING => {
-            Value::List(items.into_iter().map(|item| hide(&item).unwrap_or(item)).collect())
-        }
+        Value::List(items) if name == SETTING => Value::List(
+            items
+                .into_iter()
+                .map(|item| hide(&item).unwrap_or(item))
+                .collect(),
+        ),
         other => other,
     }
 }

@@ -44,8 +44,22 @@ type GetField = fn(&Config) -> Value;
 
 impl Key {
     /// A setting that takes every value of its shape. It needs either [`Key::default`] or [`Key::unset()`].
-    const fn new(name: &'static str, variable: &'static str, shape: Shape, about: &'static str) -> Key {
-        Key { name, variable, shape, about, unset: "", default: || Value::Unset, check: |_| Ok(()), field: None }
+    const fn new(
+        name: &'static str,
+        variable: &'static str,
+        shape: Shape,
+        about: &'static str,
+    ) -> Key {
+        Key {
+            name,
+            variable,
+            shape,
+            about,
+            unset: "",
+            default: || Value::Unset,
+            check: |_| Ok(()),
+            field: None,
+        }
     }
 
     /// Gives it a default value.
@@ -65,7 +79,10 @@ impl Key {
 
     /// Shows it in a field of [`Config`], which has its default. Not for new settings: programs name all those fields.
     const fn in_config(self, set: SetField, get: GetField) -> Key {
-        Key { field: Some((set, get)), ..self }
+        Key {
+            field: Some((set, get)),
+            ..self
+        }
     }
 
     pub(super) fn is_in_config(&self) -> bool {
@@ -101,8 +118,10 @@ impl Key {
 }
 
 /// Aliases from settings files of the Python package `ipfs_kit_py`: (alias, name).
-pub const SPELLINGS: &[(&str, &str)] =
-    &[("resources.max_storage", "storage.max"), ("timeouts.gateway", "gateway.timeout")];
+pub const SPELLINGS: &[(&str, &str)] = &[
+    ("resources.max_storage", "storage.max"),
+    ("timeouts.gateway", "gateway.timeout"),
+];
 /// Names from such files that are accepted but have no effect yet.
 pub const WITHOUT_EFFECT: &[&str] = &[];
 
@@ -113,13 +132,19 @@ pub fn find(name: &str) -> Option<&'static Key> {
 
 /// The index in [`KEYS`] of the setting with this name or alias.
 pub(super) fn position(name: &str) -> Option<usize> {
-    let name = SPELLINGS.iter().find(|(other, _)| *other == name).map_or(name, |(_, name)| name);
+    let name = SPELLINGS
+        .iter()
+        .find(|(other, _)| *other == name)
+        .map_or(name, |(_, name)| name);
     KEYS.iter().position(|key| key.name == name)
 }
 
 /// The entry of [`WITHOUT_EFFECT`] that `name` equals or is nested in.
 pub fn without_effect(name: &str) -> Option<&'static str> {
-    let below = |known: &str| name.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+    let below = |known: &str| {
+        name.strip_prefix(known)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
     WITHOUT_EFFECT.iter().copied().find(|known| below(known))
 }
 
@@ -131,7 +156,10 @@ pub fn nearest(name: &str) -> Option<&'static str> {
         // The right last part in the wrong group.
         whole.max(0.9 * strsim::normalized_damerau_levenshtein(&last(known), &last(name)))
     };
-    let best = KEYS.iter().map(|key| (score(key.name), key.name)).max_by(|a, b| a.0.total_cmp(&b.0))?;
+    let best = KEYS
+        .iter()
+        .map(|key| (score(key.name), key.name))
+        .max_by(|a, b| a.0.total_cmp(&b.0))?;
     (best.0 > 0.6).then_some(best.1)
 }
 

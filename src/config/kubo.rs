@@ -27,31 +27,63 @@ enum Form {
 
 /// Kubo's key, our setting, and the form of its value.
 const MAPPED: &[(&str, &str, Form)] = &[
-    ("API.HTTPHeaders.Access-Control-Allow-Origin", "api.cors_origins", Form::ListOrNone),
+    (
+        "API.HTTPHeaders.Access-Control-Allow-Origin",
+        "api.cors_origins",
+        Form::ListOrNone,
+    ),
     ("Addresses.API", "api.address", Form::Listener),
     ("Addresses.AppendAnnounce", "swarm.announce", Form::Plain),
     ("Addresses.Gateway", "gateway.address", Form::Listener),
     ("Addresses.Swarm", "swarm.listen", Form::ListOrNone),
     ("Datastore.GCPeriod", "storage.gc_interval", Form::Plain),
-    ("Datastore.StorageGCWatermark", "storage.gc_watermark", Form::Plain),
+    (
+        "Datastore.StorageGCWatermark",
+        "storage.gc_watermark",
+        Form::Plain,
+    ),
     ("Datastore.StorageMax", "storage.max", Form::Plain),
     ("Discovery.MDNS.Enabled", "discovery.mdns", Form::Plain),
     ("Gateway.ExposeRoutingAPI", "gateway.routing", Form::Plain),
-    ("Gateway.MaxConcurrentRequests", "gateway.max_requests", Form::Plain),
-    ("Gateway.MaxRequestDuration", "gateway.max_duration", Form::Plain),
+    (
+        "Gateway.MaxConcurrentRequests",
+        "gateway.max_requests",
+        Form::Plain,
+    ),
+    (
+        "Gateway.MaxRequestDuration",
+        "gateway.max_duration",
+        Form::Plain,
+    ),
     ("Gateway.NoFetch", "gateway.serve", Form::NoFetch),
     ("Gateway.RetrievalTimeout", "gateway.timeout", Form::Plain),
     ("Import.CidVersion", "import.cid_version", Form::Plain),
     ("Import.HashFunction", "import.hash", Form::Plain),
     ("Import.UnixFSChunker", "import.chunker", Form::Plain),
-    ("Import.UnixFSDirectoryMaxLinks", "import.max_directory_links", Form::Plain),
-    ("Import.UnixFSFileMaxLinks", "import.max_file_links", Form::Plain),
-    ("Import.UnixFSHAMTDirectoryMaxFanout", "import.max_hamt_fanout", Form::Plain),
+    (
+        "Import.UnixFSDirectoryMaxLinks",
+        "import.max_directory_links",
+        Form::Plain,
+    ),
+    (
+        "Import.UnixFSFileMaxLinks",
+        "import.max_file_links",
+        Form::Plain,
+    ),
+    (
+        "Import.UnixFSHAMTDirectoryMaxFanout",
+        "import.max_hamt_fanout",
+        Form::Plain,
+    ),
     ("Import.UnixFSRawLeaves", "import.raw_leaves", Form::Plain),
     ("Peering.Peers", "discovery.peering", Form::Peers),
     ("Provide.Strategy", "network.provide", Form::Plain),
     ("Reprovider.Strategy", "network.provide", Form::Plain),
-    ("Routing.DelegatedRouters", "retrieval.routers", Form::ListOrNone),
+    (
+        "Routing.DelegatedRouters",
+        "retrieval.routers",
+        Form::ListOrNone,
+    ),
     ("Swarm.AddrFilters", "network.filters", Form::Plain),
     ("Swarm.ConnMgr.HighWater", "swarm.connections", Form::Plain),
     ("Swarm.ConnMgr.LowWater", "swarm.low_water", Form::Plain),
@@ -60,26 +92,65 @@ const MAPPED: &[(&str, &str, Form)] = &[
 /// Keys that setup scripts set and that only tune Kubo, with the reason why they can be ignored. A key that restricts or
 /// protects a node does not belong here: it must fail.
 const IGNORED: &[(&str, &str)] = &[
-    ("API.HTTPHeaders.Access-Control-Allow-Headers", "an allowed origin may send the headers that the API reads"),
-    ("API.HTTPHeaders.Access-Control-Allow-Methods", "an allowed origin may use the methods that the API has"),
-    ("API.HTTPHeaders.Access-Control-Max-Age", "browsers are always told to cache preflight responses"),
-    ("Datastore.BloomFilterSize", "the index of blocks is in memory"),
-    ("Datastore.Spec.mounts[0].child.compression", "blocks are stored without compression"),
-    ("Experimental.AcceleratedDHTClient", "announcements always share their DHT lookups"),
-    ("Provide.DHT.Interval", "content is announced again before its records expire"),
-    ("Reprovider.Interval", "content is announced again before its records expire"),
-    ("Routing.AcceleratedDHTClient", "announcements always share their DHT lookups"),
-    ("Swarm.ConnMgr.GracePeriod", "only idle connections are closed"),
+    (
+        "API.HTTPHeaders.Access-Control-Allow-Headers",
+        "an allowed origin may send the headers that the API reads",
+    ),
+    (
+        "API.HTTPHeaders.Access-Control-Allow-Methods",
+        "an allowed origin may use the methods that the API has",
+    ),
+    (
+        "API.HTTPHeaders.Access-Control-Max-Age",
+        "browsers are always told to cache preflight responses",
+    ),
+    (
+        "Datastore.BloomFilterSize",
+        "the index of blocks is in memory",
+    ),
+    (
+        "Datastore.Spec.mounts[0].child.compression",
+        "blocks are stored without compression",
+    ),
+    (
+        "Experimental.AcceleratedDHTClient",
+        "announcements always share their DHT lookups",
+    ),
+    (
+        "Provide.DHT.Interval",
+        "content is announced again before its records expire",
+    ),
+    (
+        "Reprovider.Interval",
+        "content is announced again before its records expire",
+    ),
+    (
+        "Routing.AcceleratedDHTClient",
+        "announcements always share their DHT lookups",
+    ),
+    (
+        "Swarm.ConnMgr.GracePeriod",
+        "only idle connections are closed",
+    ),
 ];
 
 /// What to use for keys that have no setting. An entry covers the keys below it.
 const INSTEAD: &[(&str, &str)] = &[
     ("API.Authorizations", "run 'ipfs-kit auth create'"),
-    ("Addresses.Announce", "Addresses.AppendAnnounce adds to the listen addresses"),
+    (
+        "Addresses.Announce",
+        "Addresses.AppendAnnounce adds to the listen addresses",
+    ),
     ("DNS", "see the setting names.dns_servers"),
     ("Gateway.PublicGateways", "see the setting gateway.hosts"),
-    ("Identity", "the node's key is the repo's file identity.key, which the API neither shows nor changes"),
-    ("Ipns", "'name publish' takes --lifetime and --ttl; the setting names.max_ttl limits caching"),
+    (
+        "Identity",
+        "the node's key is the repo's file identity.key, which the API neither shows nor changes",
+    ),
+    (
+        "Ipns",
+        "'name publish' takes --lifetime and --ttl; the setting names.max_ttl limits caching",
+    ),
     ("Routing.Type", "see the setting network.profile"),
 ];
 
@@ -89,17 +160,26 @@ const OFF: &str = "off";
 /// Whether `inner` is the key `outer` or lies below it. As in Kubo, case does not matter.
 fn covers(outer: &str, inner: &str) -> bool {
     let split = inner.split_at_checked(outer.len());
-    split.is_some_and(|(head, rest)| head.eq_ignore_ascii_case(outer) && (rest.is_empty() || rest.starts_with('.')))
+    split.is_some_and(|(head, rest)| {
+        head.eq_ignore_ascii_case(outer) && (rest.is_empty() || rest.starts_with('.'))
+    })
 }
 
 fn remark(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
-    table.iter().find(|(known, _)| covers(known, name)).map(|(_, remark)| *remark)
+    table
+        .iter()
+        .find(|(known, _)| covers(known, name))
+        .map(|(_, remark)| *remark)
 }
 
 fn unknown(name: &str) -> ConfigError {
     let general = "the route config/show lists Kubo's keys that have one, and 'ipfs-kit config show' all settings";
-    let advice = remark(INSTEAD, name).or(remark(IGNORED, name)).unwrap_or(general);
-    ConfigError::Setting { reason: format!("Kubo's key {name:.80} has no setting here: {advice}") }
+    let advice = remark(INSTEAD, name)
+        .or(remark(IGNORED, name))
+        .unwrap_or(general);
+    ConfigError::Setting {
+        reason: format!("Kubo's key {name:.80} has no setting here: {advice}"),
+    }
 }
 
 fn setting(name: &str) -> &'static Key {
@@ -112,7 +192,9 @@ impl Form {
             (Form::NoFetch, value) => json!(value.to_string() != "all"),
             (Form::Listener, value) => json!(listener(&value.to_string()).unwrap_or_default()),
             (Form::Peers, Value::List(addresses)) => {
-                let peers = addresses.iter().filter_map(|address| address.rsplit_once("/p2p/"));
+                let peers = addresses
+                    .iter()
+                    .filter_map(|address| address.rsplit_once("/p2p/"));
                 let peer = |(address, id): (&str, &str)| json!({"ID": id, "Addrs": (!address.is_empty()).then_some([address])});
                 peers.map(peer).collect()
             }
@@ -122,7 +204,9 @@ impl Form {
             (_, Value::Number(number)) => json!(number),
             (_, Value::Flag(on)) => json!(on),
             // Go's durations have no days.
-            (_, Value::Time(span)) if span.as_secs() >= 24 * 3600 => json!(format!("{}h", span.as_secs_f64() / 3600.0)),
+            (_, Value::Time(span)) if span.as_secs() >= 24 * 3600 => {
+                json!(format!("{}h", span.as_secs_f64() / 3600.0))
+            }
             (_, value) => json!(value.to_string()),
         }
     }
@@ -131,10 +215,15 @@ impl Form {
     fn read(self, value: &Json) -> Option<String> {
         let words = match (self, value) {
             (_, Json::Null) => return Some(String::new()),
-            (Form::Peers, peers) => peers.as_array()?.iter().map(peer_addresses).collect::<Option<_>>()?,
-            (_, Json::Array(items)) => {
-                items.iter().map(|item| Some(item.as_str()?.to_owned())).collect::<Option<_>>()?
-            }
+            (Form::Peers, peers) => peers
+                .as_array()?
+                .iter()
+                .map(peer_addresses)
+                .collect::<Option<_>>()?,
+            (_, Json::Array(items)) => items
+                .iter()
+                .map(|item| Some(item.as_str()?.to_owned()))
+                .collect::<Option<_>>()?,
             (_, Json::Object(_)) => return None,
             (_, Json::String(text)) => vec![text.clone()],
             (_, scalar) => vec![scalar.to_string()],
@@ -168,16 +257,28 @@ pub(crate) fn document(value_of: impl Fn(&Key) -> Value) -> Json {
     let mut document = json!({});
     for (name, ours, form) in MAPPED {
         let key = setting(ours);
-        *name.split('.').fold(&mut document, |section, part| &mut section[part]) = form.show(key, value_of(key));
+        *name
+            .split('.')
+            .fold(&mut document, |section, part| &mut section[part]) =
+            form.show(key, value_of(key));
     }
     document
 }
 
 /// A key or a section of a [`document`].
 pub(crate) fn get<'a>(document: &'a Json, name: &str) -> Result<&'a Json, ConfigError> {
-    let step =
-        |section: &'a Json, part| Some(section.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(part))?.1);
-    name.split('.').try_fold(document, step).ok_or_else(|| unknown(name))
+    let step = |section: &'a Json, part| {
+        Some(
+            section
+                .as_object()?
+                .iter()
+                .find(|(key, _)| key.eq_ignore_ascii_case(part))?
+                .1,
+        )
+    };
+    name.split('.')
+        .try_fold(document, step)
+        .ok_or_else(|| unknown(name))
 }
 
 /// What a new value of one of Kubo's keys means here.
@@ -197,21 +298,35 @@ impl Change {
     }
 
     fn add(&mut self, name: &str, value: &Json, current: &Json) -> Result<(), ConfigError> {
-        let is_section =
-            || MAPPED.iter().map(|row| row.0).chain(IGNORED.iter().map(|row| row.0)).any(|key| covers(name, key));
-        if let Some((known, ours, form)) = MAPPED.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name)) {
+        let is_section = || {
+            MAPPED
+                .iter()
+                .map(|row| row.0)
+                .chain(IGNORED.iter().map(|row| row.0))
+                .any(|key| covers(name, key))
+        };
+        if let Some((known, ours, form)) = MAPPED
+            .iter()
+            .find(|(known, ..)| known.eq_ignore_ascii_case(name))
+        {
             let old = get(current, known)?;
-            let wrong =
-                || ConfigError::Setting { reason: format!("{known} takes no value of this type; now it is {old}") };
+            let wrong = || ConfigError::Setting {
+                reason: format!("{known} takes no value of this type; now it is {old}"),
+            };
             let typed = form.read(value).ok_or_else(wrong)?;
             // True also stands for a stricter mode than the one that it sets.
             if !matches!(form, Form::NoFetch) || form.read(old).as_ref() != Some(&typed) {
                 self.settings.push((setting(ours), typed));
             }
         } else if let Some(reason) = remark(IGNORED, name) {
-            self.ignored.push(format!("{name:.80} has no effect here: {reason}"));
+            self.ignored
+                .push(format!("{name:.80} has no effect here: {reason}"));
         } else {
-            for (key, value) in value.as_object().filter(|_| is_section()).ok_or_else(|| unknown(name))? {
+            for (key, value) in value
+                .as_object()
+                .filter(|_| is_section())
+                .ok_or_else(|| unknown(name))?
+            {
                 self.add(&format!("{name}.{key}"), value, current)?;
             }
         }
@@ -222,7 +337,11 @@ impl Change {
     pub fn apply(&self, path: &Path, text: &str) -> Result<String, ConfigError> {
         let mut text = text.to_owned();
         for (key, typed) in &self.settings {
-            text = if typed.is_empty() { unset(path, &text, key)? } else { settings::set(path, &text, key, typed)? };
+            text = if typed.is_empty() {
+                unset(path, &text, key)?
+            } else {
+                settings::set(path, &text, key, typed)?
+            };
         }
         Settings::read(path, &text)?.config("")?;
         Ok(text)
@@ -231,8 +350,17 @@ impl Change {
 
 fn unset(path: &Path, text: &str, key: &Key) -> Result<String, ConfigError> {
     let names: Vec<&str> = settings::name_in(text, key).split('.').collect();
-    edit::set(text, &names, &["null".into()], false, settings::is_json(path))
-        .map_err(|reason| ConfigError::File { file: path.into(), reason })
+    edit::set(
+        text,
+        &names,
+        &["null".into()],
+        false,
+        settings::is_json(path),
+    )
+    .map_err(|reason| ConfigError::File {
+        file: path.into(),
+        reason,
+    })
 }
 
 #[cfg(test)]
@@ -257,14 +385,23 @@ mod tests {
             ("Datastore.GCPeriod", json!("48h")),
             ("Datastore.StorageMax", json!("50GB")),
             ("Gateway.NoFetch", json!(true)),
-            ("Peering.Peers", json!([{"ID": peer, "Addrs": ["/ip4/10.0.0.1/tcp/4001"]}])),
+            (
+                "Peering.Peers",
+                json!([{"ID": peer, "Addrs": ["/ip4/10.0.0.1/tcp/4001"]}]),
+            ),
             ("Routing.DelegatedRouters", json!([])),
-            ("Swarm.AddrFilters", json!(["/ip4/10.0.0.0/ipcidr/8", "/ip4/11.0.0.0/ipcidr/8"])),
+            (
+                "Swarm.AddrFilters",
+                json!(["/ip4/10.0.0.0/ipcidr/8", "/ip4/11.0.0.0/ipcidr/8"]),
+            ),
         ] {
             for file in ["f.yaml", "f.json"] {
                 let text = set(file, "", name, &value).unwrap();
                 assert_eq!(get(&shown(file, &text), name).unwrap(), &value, "{text}");
-                assert_eq!(shown(file, &set(file, &text, name, &Json::Null).unwrap()), shown(file, ""));
+                assert_eq!(
+                    shown(file, &set(file, &text, name, &Json::Null).unwrap()),
+                    shown(file, "")
+                );
             }
         }
     }
@@ -272,7 +409,10 @@ mod tests {
     #[test]
     fn no_restriction_is_dropped_in_silence() {
         let strict = "gateway:\n  serve: cluster\n";
-        assert_eq!(set("f.yaml", strict, "Gateway.NoFetch", &json!("true")).unwrap(), strict);
+        assert_eq!(
+            set("f.yaml", strict, "Gateway.NoFetch", &json!("true")).unwrap(),
+            strict
+        );
         for (name, value) in [
             ("API", json!({"Authorizations": {"a": {"AuthSecret": "x"}}})),
             ("Addresses.NoAnnounce", json!(["/ip4/10.0.0.0/ipcidr/8"])),
@@ -288,7 +428,15 @@ mod tests {
     #[test]
     fn the_reference_lists_every_key() {
         let page = include_str!("../../docs/reference/kubo-compat.md");
-        assert!(MAPPED.iter().all(|(name, ours, _)| page.contains(&format!("| `{name}` | `{ours}` |"))));
-        assert!(IGNORED.iter().all(|(name, reason)| page.contains(&format!("| `{name}` | {reason} |"))));
+        assert!(
+            MAPPED
+                .iter()
+                .all(|(name, ours, _)| page.contains(&format!("| `{name}` | `{ours}` |")))
+        );
+        assert!(
+            IGNORED
+                .iter()
+                .all(|(name, reason)| page.contains(&format!("| `{name}` | {reason} |")))
+        );
     }
 }

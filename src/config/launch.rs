@@ -53,11 +53,17 @@ impl Launch {
         let variables = names.filter_map(|name| Some((name.to_owned(), variables::get(name)?)));
 
         let flags = settings.chosen.iter().filter_map(|(index, value, origin)| {
-            let Origin::Flag(name) = *origin else { return None };
+            let Origin::Flag(name) = *origin else {
+                return None;
+            };
             let setting = KEYS[*index].name;
             // The defaults of a role have such an origin too, but yield to the file.
             let is_default = matches!(name, "--role" | "master") && setting != "role";
-            (!is_default).then(|| Flag { name: name.into(), setting: setting.into(), value: value.to_string() })
+            (!is_default).then(|| Flag {
+                name: name.into(),
+                setting: setting.into(),
+                value: value.to_string(),
+            })
         });
 
         let repo = repo.canonicalize()?;
@@ -81,7 +87,9 @@ impl Launch {
         let path = repo.join(FILE);
         let read = || -> io::Result<Launch> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
         match read() {
-            Ok(launch) if repo.canonicalize().is_ok_and(|repo| repo == launch.repo) => Ok(Some(launch)),
+            Ok(launch) if repo.canonicalize().is_ok_and(|repo| repo == launch.repo) => {
+                Ok(Some(launch))
+            }
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ConfigError::Setting {
                 reason: format!(
                     "cannot read {}, which says where the daemon's settings are: {error}; name their file with --config",
@@ -115,7 +123,9 @@ impl Launch {
 
     /// The file that the daemon reads, if there is one.
     pub fn file(&self) -> Option<PathBuf> {
-        self.named.clone().or_else(|| self.recorded_search().first_existing())
+        self.named
+            .clone()
+            .or_else(|| self.recorded_search().first_existing())
     }
 
     /// Whether the daemon reads the file at `path`.
@@ -127,39 +137,62 @@ impl Launch {
     /// The search that finds the daemon's file from this process.
     pub fn search(&self) -> Result<Search, ConfigError> {
         let search = self.recorded_search();
-        let Some(file) = self.file().filter(|file| file != Path::new("/dev/null")) else { return Ok(search) };
+        let Some(file) = self.file().filter(|file| file != Path::new("/dev/null")) else {
+            return Ok(search);
+        };
         let unusable = |why: &str| ConfigError::Setting {
-            reason: format!("the daemon's settings are in {}, {why}; name a file with --config", file.display()),
+            reason: format!(
+                "the daemon's settings are in {}, {why}; name a file with --config",
+                file.display()
+            ),
         };
 
         // A path such as /dev/stdin means another file in each process.
-        let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|prefix| file.starts_with(prefix));
-        let found = file.metadata().map_err(|error| unusable(&format!("which cannot be read: {error}")))?;
+        let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"]
+            .iter()
+            .any(|prefix| file.starts_with(prefix));
+        let found = file
+            .metadata()
+            .map_err(|error| unusable(&format!("which cannot be read: {error}")))?;
         if is_descriptor || !found.is_file() {
             return Err(unusable("which is no ordinary file"));
         }
 
         let user = rustix::process::geteuid().as_raw();
-        let Some(owner) = repo_owner(&self.repo).filter(|owner| *owner != user) else { return Ok(search) };
+        let Some(owner) = repo_owner(&self.repo).filter(|owner| *owner != user) else {
+            return Ok(search);
+        };
 
         // The repo's owner writes the record, and must not be able to point root at any file.
         let is_expected = file.parent() == Some(Path::new(SYSTEM_FOLDER))
-            || file.canonicalize().is_ok_and(|real| real.starts_with(&self.repo));
+            || file
+                .canonicalize()
+                .is_ok_and(|real| real.starts_with(&self.repo));
         if found.uid() != owner && !is_expected {
-            return Err(unusable(&format!("which is neither in {SYSTEM_FOLDER} nor a file of the repo's owner")));
+            return Err(unusable(&format!(
+                "which is neither in {SYSTEM_FOLDER} nor a file of the repo's owner"
+            )));
         }
-        Ok(Search { named: Some(file), ..search })
+        Ok(Search {
+            named: Some(file),
+            ..search
+        })
     }
 
     /// The settings that the daemon gets when it is started in the same way again, plus this process's variables.
     pub fn settings(&self, search: &Search) -> Result<Settings, ConfigError> {
-        let variable = |name: &str| variables::get(name).or_else(|| self.variables.get(name).cloned());
+        let variable =
+            |name: &str| variables::get(name).or_else(|| self.variables.get(name).cloned());
         let mut settings = Settings::load(search, &variable)?;
 
         for flag in &self.flags {
             // Another release may have written the record.
-            let Some(key) = keys::find(&flag.setting) else { continue };
-            let Ok(value) = key.shape.read(&flag.value) else { continue };
+            let Some(key) = keys::find(&flag.setting) else {
+                continue;
+            };
+            let Ok(value) = key.shape.read(&flag.value) else {
+                continue;
+            };
             // `Origin` needs a static name, and only short commands get here.
             settings.flag(key.name, flag.name.clone().leak(), value);
         }

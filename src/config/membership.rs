@@ -35,9 +35,11 @@ impl RoleChoice {
 
     fn defaults(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            RoleChoice::Gateway => {
-                &[("gateway.address", "0.0.0.0:8080"), ("storage.gc", "true"), ("cache.memory_size", "128MiB")]
-            }
+            RoleChoice::Gateway => &[
+                ("gateway.address", "0.0.0.0:8080"),
+                ("storage.gc", "true"),
+                ("cache.memory_size", "128MiB"),
+            ],
             RoleChoice::Observer => &[
                 ("gateway.address", "off"),
                 ("storage.gc", "true"),
@@ -64,9 +66,18 @@ impl FromStr for RoleChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut all = Role::ALL.into_iter().map(Self::Plain).chain([Self::Gateway, Self::Observer, Self::Auto]);
-        let unknown = || format!("'{text}' is not a role; use auto, gateway, observer, master, worker or leecher");
-        all.find(|choice| choice.to_string() == text).ok_or_else(unknown)
+        let mut all = Role::ALL.into_iter().map(Self::Plain).chain([
+            Self::Gateway,
+            Self::Observer,
+            Self::Auto,
+        ]);
+        let unknown = || {
+            format!(
+                "'{text}' is not a role; use auto, gateway, observer, master, worker or leecher"
+            )
+        };
+        all.find(|choice| choice.to_string() == text)
+            .ok_or_else(unknown)
     }
 }
 
@@ -75,22 +86,34 @@ fn host_name() -> String {
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
-        .replace(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_', "-");
+        .replace(
+            |c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_',
+            "-",
+        );
     let cut = |name: &str| name.chars().take(MAX_NAME).collect::<String>();
-    Some(cut(&host)).filter(|name| Facts::is_name(name)).unwrap_or_else(|| cut(&format!("host-{host}")))
+    Some(cut(&host))
+        .filter(|name| Facts::is_name(name))
+        .unwrap_or_else(|| cut(&format!("host-{host}")))
 }
 
 impl Settings {
     /// The role, unless it is a plain one.
     pub(super) fn preset(&self) -> Option<RoleChoice> {
-        self.get("role").to_string().parse().ok().filter(|choice| !matches!(choice, RoleChoice::Plain(_)))
+        self.get("role")
+            .to_string()
+            .parse()
+            .ok()
+            .filter(|choice| !matches!(choice, RoleChoice::Plain(_)))
     }
 
     /// Gives the defaults of the role to the settings that this node does not set itself.
     pub(crate) fn apply_preset(&mut self) -> Result<(), ConfigError> {
         let own = self.own();
-        let mut unset =
-            self.preset().into_iter().flat_map(RoleChoice::defaults).filter(|(name, _)| !own.contains(name));
+        let mut unset = self
+            .preset()
+            .into_iter()
+            .flat_map(RoleChoice::defaults)
+            .filter(|(name, _)| !own.contains(name));
         unset.try_for_each(|(name, text)| self.read_flag(name, "--role", text))
     }
 
@@ -101,7 +124,9 @@ impl Settings {
             _ => format!(
                 "{}:{}",
                 host_name(),
-                std::path::absolute(&config.repo).unwrap_or_else(|_| config.repo.clone()).display()
+                std::path::absolute(&config.repo)
+                    .unwrap_or_else(|_| config.repo.clone())
+                    .display()
             ),
         };
         Facts::place_of(&text)
@@ -110,8 +135,16 @@ impl Settings {
     /// What this node tells its cluster about itself.
     pub(crate) fn facts(&self, config: &Config) -> Facts {
         Facts {
-            name: if let Value::Text(name) = self.get("node.name") { name } else { host_name() },
-            labels: if let Value::List(labels) = self.get("tasks.labels") { labels } else { Vec::new() },
+            name: if let Value::Text(name) = self.get("node.name") {
+                name
+            } else {
+                host_name()
+            },
+            labels: if let Value::List(labels) = self.get("tasks.labels") {
+                labels
+            } else {
+                Vec::new()
+            },
             preset: self.preset().map(|preset| preset.to_string()),
             place: (self.get("cluster.secret_file") != Value::Unset).then(|| self.place(config)),
             rejoins: true,
@@ -121,7 +154,11 @@ impl Settings {
 
     /// This node's own `cluster.private`, if it is set.
     pub(crate) fn is_private(&self) -> Option<bool> {
-        if let Value::Flag(is_private) = self.get("cluster.private") { Some(is_private) } else { None }
+        if let Value::Flag(is_private) = self.get("cluster.private") {
+            Some(is_private)
+        } else {
+            None
+        }
     }
 
     /// `None` for other roles than `auto`.
@@ -141,7 +178,10 @@ impl Settings {
             _ => None,
         };
         let (role, join) = (config.role, config.join_addresses.clone());
-        let expect = self.get("cluster.expect").number().filter(|_| role.is_none_or(|role| role == Role::Master));
+        let expect = self
+            .get("cluster.expect")
+            .number()
+            .filter(|_| role.is_none_or(|role| role == Role::Master));
         let missing = match expect {
             None if secret_file.is_none() => return Ok(None),
             Some(2..) if join.is_empty() => Some("cluster.join, the addresses of the masters"),
@@ -151,13 +191,19 @@ impl Settings {
             _ => None,
         };
         if let Some(missing) = missing {
-            return Err(ConfigError::Setting { reason: format!("cluster.expect needs {missing}") });
+            return Err(ConfigError::Setting {
+                reason: format!("cluster.expect needs {missing}"),
+            });
         }
         Ok(Some(FoundingOptions {
             secret_file,
             join,
             expect: expect.map(|expect| expect as usize),
-            timing: if self.get("cluster.timing").to_string() == "wan" { Timing::WAN } else { Timing::LAN },
+            timing: if self.get("cluster.timing").to_string() == "wan" {
+                Timing::WAN
+            } else {
+                Timing::LAN
+            },
             role,
             or_lesser: self.auto_role().is_some(),
             place: self.place(config),

@@ -124,7 +124,12 @@ pub struct Storage {
 
 impl Default for Storage {
     fn default() -> Self {
-        Storage { max: None, collect: false, watermark_percent: 90, interval: Some(Duration::from_secs(3600)) }
+        Storage {
+            max: None,
+            collect: false,
+            watermark_percent: 90,
+            interval: Some(Duration::from_secs(3600)),
+        }
     }
 }
 
@@ -171,7 +176,9 @@ impl Config {
         Config {
             repo: folder.into(),
             swarm: None,
-            api: DEFAULT_API.parse().expect("the default API address is an address"),
+            api: DEFAULT_API
+                .parse()
+                .expect("the default API address is an address"),
             dht_namespace: None,
             join: None,
             import: ImportParams::default(),
@@ -184,7 +191,11 @@ impl Config {
             role: None,
             join_addresses: Vec::new(),
             token_file: None,
-            log: Log { level: "info".into(), format: LogFormat::Text, file: None },
+            log: Log {
+                level: "info".into(),
+                format: LogFormat::Text,
+                file: None,
+            },
         }
     }
 
@@ -198,13 +209,19 @@ impl Config {
 
     /// The Kademlia protocol of this node's DHT.
     pub fn kad_protocol(&self) -> Result<String, ConfigError> {
-        let Some(name) = &self.dht_namespace else { return Ok(LAN_KAD_PROTOCOL.to_owned()) };
+        let Some(name) = &self.dht_namespace else {
+            return Ok(LAN_KAD_PROTOCOL.to_owned());
+        };
         let good = (1..=MAX_NAMESPACE_BYTES).contains(&name.len())
-            && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
+            && name
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
         if good {
             Ok(format!("/ipfs-kit/{name}/kad/1.0.0"))
         } else {
-            Err(ConfigError::Namespace { name: name.chars().take(80).collect() })
+            Err(ConfigError::Namespace {
+                name: name.chars().take(80).collect(),
+            })
         }
     }
 
@@ -219,11 +236,19 @@ impl Config {
 }
 
 fn default_listen(port: u16) -> Vec<Multiaddr> {
-    let of = |host: &str| [format!("{host}/tcp/{port}"), format!("{host}/udp/{port}/quic-v1")];
+    let of = |host: &str| {
+        [
+            format!("{host}/tcp/{port}"),
+            format!("{host}/udp/{port}/quic-v1"),
+        ]
+    };
     [of("/ip4/0.0.0.0"), of("/ip6/::")]
         .iter()
         .flatten()
-        .map(|text| text.parse().expect("the default swarm addresses are multiaddresses"))
+        .map(|text| {
+            text.parse()
+                .expect("the default swarm addresses are multiaddresses")
+        })
         .collect()
 }
 
@@ -248,8 +273,14 @@ mod tests {
         let mut config = Config::new("/tmp/x");
         let (first, fallback) = config.listen();
         assert_eq!(first[0].to_string(), "/ip4/0.0.0.0/tcp/4001");
-        assert_eq!(first[2..], ["/ip6/::/tcp/4001", "/ip6/::/udp/4001/quic-v1"].map(|text| text.parse().unwrap()));
-        assert_eq!(fallback.unwrap()[1].to_string(), "/ip4/0.0.0.0/udp/0/quic-v1");
+        assert_eq!(
+            first[2..],
+            ["/ip6/::/tcp/4001", "/ip6/::/udp/4001/quic-v1"].map(|text| text.parse().unwrap())
+        );
+        assert_eq!(
+            fallback.unwrap()[1].to_string(),
+            "/ip4/0.0.0.0/udp/0/quic-v1"
+        );
         config.swarm = Some(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
         assert!(config.listen().1.is_none());
     }

@@ -10,9 +10,13 @@ const MAP_VARIABLE: &str = "IPFS_NS_MAP";
 const DNS_PORT: u16 = 53;
 
 pub(super) fn dns_servers(value: &Value) -> Result<Vec<SocketAddr>, String> {
-    let Value::List(servers) = value else { return Ok(Vec::new()) };
+    let Value::List(servers) = value else {
+        return Ok(Vec::new());
+    };
     let parse = |text: &String| {
-        let address = text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT)));
+        let address = text
+            .parse()
+            .or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT)));
         address.map_err(|_| format!("has '{text}', which is neither IP nor IP:PORT"))
     };
     servers.iter().map(parse).collect()
@@ -26,7 +30,9 @@ impl Settings {
             dns_servers: dns_servers(&self.get("names.dns_servers"))
                 .map_err(|reason| ConfigError::Setting { reason })?,
             max_ttl: Duration::from_millis(self.get("names.max_ttl").number().unwrap_or(0)),
-            fixed: fixed.map_err(|error| ConfigError::Setting { reason: format!("{MAP_VARIABLE}: {error}") })?,
+            fixed: fixed.map_err(|error| ConfigError::Setting {
+                reason: format!("{MAP_VARIABLE}: {error}"),
+            })?,
         })
     }
 }

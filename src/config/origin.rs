@@ -28,7 +28,9 @@ impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Origin::Default => f.write_str("default"),
-            Origin::File(_, revision) if self.is_cluster() => write!(f, "cluster revision {revision}"),
+            Origin::File(_, revision) if self.is_cluster() => {
+                write!(f, "cluster revision {revision}")
+            }
             Origin::File(path, line) => write!(f, "{}:{line}", path.display()),
             Origin::Variable(name) => write!(f, "${name}"),
             Origin::Flag(name) => f.write_str(name),

@@ -29,7 +29,11 @@ impl Settings {
     pub(crate) fn pins(&self) -> PinOptions {
         let number = |name| self.get(name).number().unwrap_or_default();
         PinOptions {
-            zone: if let Value::Text(zone) = self.get("node.zone") { Some(zone) } else { None },
+            zone: if let Value::Text(zone) = self.get("node.zone") {
+                Some(zone)
+            } else {
+                None
+            },
             scrub_rate: number("storage.scrub_rate"),
             scrub_interval: Duration::from_millis(number("storage.scrub_interval")),
             reclaim_after: Duration::from_millis(number("storage.reclaim_after")),

@@ -18,7 +18,11 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A plugin, as the file describes it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "a map with 'name', and 'path' or 'command'")]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "a map with 'name', and 'path' or 'command'"
+)]
 pub(crate) struct PluginSpec {
     pub name: String,
     /// A Python module or file with a class of that name.
@@ -35,9 +39,13 @@ pub(crate) struct PluginSpec {
 impl PluginSpec {
     /// The program and its arguments.
     pub fn command(&self) -> Vec<String> {
-        let Some(path) = &self.path else { return self.command.iter().map(word).collect() };
+        let Some(path) = &self.path else {
+            return self.command.iter().map(word).collect();
+        };
         let python = self.python.as_deref().unwrap_or("python3");
-        [python, "-m", "ipfs_kit_sdk._plugin_host", path.as_str()].map(str::to_owned).into()
+        [python, "-m", "ipfs_kit_sdk._plugin_host", path.as_str()]
+            .map(str::to_owned)
+            .into()
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -45,18 +53,27 @@ impl PluginSpec {
     }
 
     pub fn scopes(&self) -> Vec<String> {
-        self.scopes.clone().unwrap_or_else(|| vec!["read".into(), "write".into()])
+        self.scopes
+            .clone()
+            .unwrap_or_else(|| vec!["read".into(), "write".into()])
     }
 
     /// The time limit of each reply.
     pub fn timeout(&self) -> Duration {
-        self.timeout.as_ref().map_or(DEFAULT_TIMEOUT, |given| duration::parse(&word(given)).unwrap_or_default())
+        self.timeout.as_ref().map_or(DEFAULT_TIMEOUT, |given| {
+            duration::parse(&word(given)).unwrap_or_default()
+        })
     }
 
     fn check(self, earlier: &[PluginSpec]) -> Result<Self, String> {
-        let is_word = self.name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+        let is_word = self
+            .name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
         if !is_word || !(1..=MAX_NAME_BYTES).contains(&self.name.len()) {
-            Err(format!("it needs a name of up to {MAX_NAME_BYTES} letters, digits, '_' and '-'"))
+            Err(format!(
+                "it needs a name of up to {MAX_NAME_BYTES} letters, digits, '_' and '-'"
+            ))
         } else if self.path.is_some() != self.command.is_empty() {
             Err("it needs either 'path' or 'command'".into())
         } else if self.timeout().is_zero() || self.timeout() > MAX_TIMEOUT {
@@ -72,17 +89,30 @@ impl PluginSpec {
 }
 
 fn word(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// The plugins of the file `text`. Wrong ones are `skipped`, not errors: earlier releases took anything under this key.
-pub(super) fn read(root: &Node, text: &str, mut skipped: impl FnMut(Position, String)) -> Vec<PluginSpec> {
+pub(super) fn read(
+    root: &Node,
+    text: &str,
+    mut skipped: impl FnMut(Position, String),
+) -> Vec<PluginSpec> {
     let mut plugins = Vec::new();
-    let Content::Map { entries, .. } = &root.content else { return plugins };
-    let Some(entry) = entries.iter().find(|entry| entry.key == KEY) else { return plugins };
+    let Content::Map { entries, .. } = &root.content else {
+        return plugins;
+    };
+    let Some(entry) = entries.iter().find(|entry| entry.key == KEY) else {
+        return plugins;
+    };
     let Content::List(items) = &entry.value.content else {
         if !json(&entry.value, text).is_null() {
-            skipped(entry.position, format!("'{KEY}' is no list, so none is started"));
+            skipped(
+                entry.position,
+                format!("'{KEY}' is no list, so none is started"),
+            );
         }
         return plugins;
     };
@@ -90,7 +120,10 @@ pub(super) fn read(root: &Node, text: &str, mut skipped: impl FnMut(Position, St
         let read = PluginSpec::deserialize(json(item, text)).map_err(|error| error.to_string());
         match read.and_then(|plugin| plugin.check(&plugins)) {
             Ok(plugin) => plugins.push(plugin),
-            Err(reason) => skipped(item.position, format!("this plugin is not started: {reason}")),
+            Err(reason) => skipped(
+                item.position,
+                format!("this plugin is not started: {reason}"),
+            ),
         }
     }
     plugins
@@ -99,14 +132,21 @@ pub(super) fn read(root: &Node, text: &str, mut skipped: impl FnMut(Position, St
 fn json(node: &Node, text: &str) -> Value {
     match &node.content {
         Content::List(items) => items.iter().map(|item| json(item, text)).collect(),
-        Content::Map { entries, .. } => entries.iter().map(|entry| (&entry.key, json(&entry.value, text))).collect(),
+        Content::Map { entries, .. } => entries
+            .iter()
+            .map(|entry| (&entry.key, json(&entry.value, text)))
+            .collect(),
         // In quotes.
-        Content::Scalar(scalar) if text.get(node.span.clone()) != Some(scalar.as_str()) => scalar.as_str().into(),
+        Content::Scalar(scalar) if text.get(node.span.clone()) != Some(scalar.as_str()) => {
+            scalar.as_str().into()
+        }
         Content::Scalar(scalar) => match scalar.to_ascii_lowercase().as_str() {
             "" | "~" | "null" => Value::Null,
             "true" | "yes" | "on" => true.into(),
             "false" | "no" | "off" => false.into(),
-            _ => scalar.parse().map_or_else(|_| scalar.as_str().into(), Value::Number),
+            _ => scalar
+                .parse()
+                .map_or_else(|_| scalar.as_str().into(), Value::Number),
         },
     }
 }

@@ -44,9 +44,18 @@ mod tests {
     #[test]
     fn the_flag_beats_the_variable_beats_home() {
         let some = |s: &str| Some(OsString::from(s));
-        assert_eq!(folder(Some("/f".into()), some("/v"), some("/h")).unwrap(), PathBuf::from("/f"));
-        assert_eq!(folder(None, some("/v"), some("/h")).unwrap(), PathBuf::from("/v"));
-        assert_eq!(folder(None, some(""), some("/h")).unwrap(), PathBuf::from("/h/.ipfs_kit"));
+        assert_eq!(
+            folder(Some("/f".into()), some("/v"), some("/h")).unwrap(),
+            PathBuf::from("/f")
+        );
+        assert_eq!(
+            folder(None, some("/v"), some("/h")).unwrap(),
+            PathBuf::from("/v")
+        );
+        assert_eq!(
+            folder(None, some(""), some("/h")).unwrap(),
+            PathBuf::from("/h/.ipfs_kit")
+        );
         assert_eq!(folder(None, None, None), Err(ConfigError::NoRepo));
     }
 }

@@ -13,7 +13,10 @@ const AUTO: &str = "auto";
 /// A list without services; a setting cannot be empty.
 const NONE: &str = "none";
 /// The routers of the public network, as Kubo has them.
-const PUBLIC_ROUTERS: [&str; 2] = ["https://cid.contact/routing/v1/providers", "https://delegated-ipfs.dev"];
+const PUBLIC_ROUTERS: [&str; 2] = [
+    "https://cid.contact/routing/v1/providers",
+    "https://delegated-ipfs.dev",
+];
 
 /// Delegated routers, fallback gateways and deny lists, for [`NodeBuilder::retrieval`](crate::node::NodeBuilder::retrieval).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +34,12 @@ pub struct Retrieval {
 
 impl Default for Retrieval {
     fn default() -> Self {
-        Retrieval { routers: vec![AUTO.into()], gateways: Vec::new(), ca_file: None, deny_folders: Vec::new() }
+        Retrieval {
+            routers: vec![AUTO.into()],
+            gateways: Vec::new(),
+            ca_file: None,
+            deny_folders: Vec::new(),
+        }
     }
 }
 
@@ -50,8 +58,16 @@ fn endpoints<'a>(
 }
 
 pub(super) fn routers(urls: &[String], is_public: bool) -> Result<Vec<Endpoint>, String> {
-    let public = PUBLIC_ROUTERS.into_iter().filter(|_| is_public && urls.iter().any(|url| url == AUTO));
-    endpoints(urls.iter().map(String::as_str).filter(|url| *url != AUTO).chain(public), Endpoint::router)
+    let public = PUBLIC_ROUTERS
+        .into_iter()
+        .filter(|_| is_public && urls.iter().any(|url| url == AUTO));
+    endpoints(
+        urls.iter()
+            .map(String::as_str)
+            .filter(|url| *url != AUTO)
+            .chain(public),
+        Endpoint::router,
+    )
 }
 
 /// The value of the setting `name` without the paths of URLs, which may hold access keys.
@@ -69,11 +85,17 @@ pub(super) fn gateways(urls: &[String]) -> Result<Vec<Endpoint>, String> {
 }
 
 impl Retrieval {
-    pub(crate) fn http_options(&self, connectivity: &Connectivity) -> Result<HttpOptions, ConfigError> {
+    pub(crate) fn http_options(
+        &self,
+        connectivity: &Connectivity,
+    ) -> Result<HttpOptions, ConfigError> {
         let is_public = connectivity.profile.is_public() && connectivity.swarm_key.is_none();
-        let wrong = |key: &str, reason| ConfigError::Setting { reason: format!("retrieval.{key} {reason}") };
+        let wrong = |key: &str, reason| ConfigError::Setting {
+            reason: format!("retrieval.{key} {reason}"),
+        };
         Ok(HttpOptions {
-            routers: routers(&self.routers, is_public).map_err(|reason| wrong("routers", reason))?,
+            routers: routers(&self.routers, is_public)
+                .map_err(|reason| wrong("routers", reason))?,
             gateways: gateways(&self.gateways).map_err(|reason| wrong("gateways", reason))?,
             ca_file: self.ca_file.clone(),
             from_dht: is_public,
@@ -84,14 +106,28 @@ impl Retrieval {
 impl Settings {
     /// The settings `retrieval.*`, with the folders that IPIP-383 names for deny lists.
     pub(crate) fn retrieval(&self) -> Retrieval {
-        let list = |name| if let Value::List(items) = self.get(name) { items } else { Vec::new() };
-        let folder = |variable| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+        let list = |name| {
+            if let Value::List(items) = self.get(name) {
+                items
+            } else {
+                Vec::new()
+            }
+        };
+        let folder = |variable| {
+            env::var_os(variable)
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute())
+        };
         let of_user = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
         let roots = [PathBuf::from("/etc")].into_iter().chain(of_user);
         Retrieval {
             routers: list("retrieval.routers"),
             gateways: list("retrieval.gateways"),
-            ca_file: if let Value::Text(path) = self.get("retrieval.ca_file") { Some(path.into()) } else { None },
+            ca_file: if let Value::Text(path) = self.get("retrieval.ca_file") {
+                Some(path.into())
+            } else {
+                None
+            },
             deny_folders: roots.map(|root| root.join("ipfs/denylists")).collect(),
         }
     }
@@ -114,10 +150,22 @@ mod tests {
             (&["auto", "http://127.0.0.1:1"], Profile::Local, false, 1),
         ] {
             let swarm_key = is_private.then(|| key.parse().unwrap());
-            let retrieval =
-                Retrieval { routers: routers.iter().map(|url| url.to_string()).collect(), ..Default::default() };
-            let options = retrieval.http_options(&Connectivity { profile, swarm_key, ..Default::default() }).unwrap();
-            assert_eq!((options.routers.len(), options.gateways.len()), (count, 0), "{routers:?} {profile:?}");
+            let retrieval = Retrieval {
+                routers: routers.iter().map(|url| url.to_string()).collect(),
+                ..Default::default()
+            };
+            let options = retrieval
+                .http_options(&Connectivity {
+                    profile,
+                    swarm_key,
+                    ..Default::default()
+                })
+                .unwrap();
+            assert_eq!(
+                (options.routers.len(), options.gateways.len()),
+                (count, 0),
+                "{routers:?} {profile:?}"
+            );
         }
     }
 }

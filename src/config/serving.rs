@@ -35,20 +35,31 @@ impl Settings {
             workers: self.get("api.workers").number().unwrap_or_default() as usize,
             heartbeat_interval: duration("api.heartbeat_interval").unwrap_or(DEFAULT_HEARTBEAT),
             drain_timeout: duration("api.drain_timeout"),
-            monitor: value::text(&self.get("monitor.address")).ok().and_then(|text| address::api_listen(text).ok()),
+            monitor: value::text(&self.get("monitor.address"))
+                .ok()
+                .and_then(|text| address::api_listen(text).ok()),
         }
     }
 
     pub(crate) fn rotation(&self) -> Rotation {
         let number = |name| self.get(name).number().unwrap_or_default();
-        Rotation { max_bytes: number("logging.max_size"), keep: number("logging.keep") }
+        Rotation {
+            max_bytes: number("logging.max_size"),
+            keep: number("logging.keep"),
+        }
     }
 
     /// Overrides a setting by the text of a flag, which is checked as that of a file.
-    pub(crate) fn read_flag(&mut self, name: &'static str, flag: &'static str, text: &str) -> Result<(), ConfigError> {
+    pub(crate) fn read_flag(
+        &mut self,
+        name: &'static str,
+        flag: &'static str,
+        text: &str,
+    ) -> Result<(), ConfigError> {
         let key = keys::find(name).expect("flags set only settings of the table");
-        let wrong =
-            |reason| ConfigError::Setting { reason: format!("{flag}: {}", settings::with_allowed(key, reason)) };
+        let wrong = |reason| ConfigError::Setting {
+            reason: format!("{flag}: {}", settings::with_allowed(key, reason)),
+        };
         let value = key.shape.read(text).map_err(wrong)?;
         settings::validate(key, &value).map_err(wrong)?;
         self.flag(name, flag, value);

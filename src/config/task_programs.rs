@@ -25,9 +25,16 @@ pub struct TaskPrograms {
 impl Settings {
     /// The handlers of both forms, by kind.
     pub(crate) fn handler_tables(&self) -> Result<BTreeMap<String, HandlerTable>, ConfigError> {
-        let Value::List(items) = self.get("tasks.handlers") else { return Ok(BTreeMap::new()) };
-        let wrong = |reason| ConfigError::Setting { reason: format!("tasks.handlers {reason}") };
-        items.iter().map(|item| handler_tables::item(item).map_err(wrong)).collect()
+        let Value::List(items) = self.get("tasks.handlers") else {
+            return Ok(BTreeMap::new());
+        };
+        let wrong = |reason| ConfigError::Setting {
+            reason: format!("tasks.handlers {reason}"),
+        };
+        items
+            .iter()
+            .map(|item| handler_tables::item(item).map_err(wrong))
+            .collect()
     }
 
     /// The limit of the cache of unpacked programs and inputs, in bytes.
@@ -75,11 +82,16 @@ impl Settings {
                 .collect::<Result<_, _>>(),
             _ => Ok(Vec::new()),
         };
-        let reason = |reason| ConfigError::Setting { reason: format!("tasks.handlers {reason}") };
+        let reason = |reason| ConfigError::Setting {
+            reason: format!("tasks.handlers {reason}"),
+        };
         Ok(TaskPrograms {
             commands: commands.map_err(reason)?,
             labels: match self.get("tasks.labels") {
-                Value::List(labels) => labels.iter().filter_map(|label| label.parse().ok()).collect(),
+                Value::List(labels) => labels
+                    .iter()
+                    .filter_map(|label| label.parse().ok())
+                    .collect(),
                 _ => Vec::new(),
             },
             time: match self.get("tasks.time_limit") {

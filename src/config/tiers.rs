@@ -7,12 +7,26 @@ use crate::tier::TierOptions;
 
 impl Settings {
     pub(crate) fn tiers(&self, config: &Config) -> TierOptions {
-        let text = |name| if let Value::Text(text) = self.get(name) { Some(text) } else { None };
-        let path = |name| text(name).map(|path| config.path(path.as_ref(), std::env::var_os("HOME")));
+        let text = |name| {
+            if let Value::Text(text) = self.get(name) {
+                Some(text)
+            } else {
+                None
+            }
+        };
+        let path =
+            |name| text(name).map(|path| config.path(path.as_ref(), std::env::var_os("HOME")));
         TierOptions {
-            disk_cache: path("cache.disk_path").zip(self.get("cache.disk_size").number().filter(|bytes| *bytes > 0)),
+            disk_cache: path("cache.disk_path").zip(
+                self.get("cache.disk_size")
+                    .number()
+                    .filter(|bytes| *bytes > 0),
+            ),
             max_memory: self.max_memory(),
-            check_interval: self.get("tier.check_interval").number().map(Duration::from_millis),
+            check_interval: self
+                .get("tier.check_interval")
+                .number()
+                .map(Duration::from_millis),
             metadata_service: text("tier.metadata_service"),
             ca_file: path("tier.ca_file"),
         }

@@ -90,25 +90,44 @@ impl Node {
 pub fn parse(text: &str) -> Result<Node, ParseError> {
     let mut options = Options::default();
     options.disallow_directives = true;
-    let mut reader = TreeReader { parser: Parser::new_from_str_with_options(text, options), text };
+    let mut reader = TreeReader {
+        parser: Parser::new_from_str_with_options(text, options),
+        text,
+    };
     let mut root = None;
     while let Some((event, span)) = reader.next()? {
         match event {
             Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => {}
             Event::StreamEnd => break,
             event if root.is_none() => root = Some(reader.node(event, span, 0)?),
-            _ => return Err(parse_error(&span, "a second document begins here; a settings file has one")),
+            _ => {
+                return Err(parse_error(
+                    &span,
+                    "a second document begins here; a settings file has one",
+                ));
+            }
         }
     }
     let nothing = || Node {
         position: Position { line: 1, column: 1 },
         span: text.len()..text.len(),
-        content: Content::Map { entries: Vec::new(), flow: false },
+        content: Content::Map {
+            entries: Vec::new(),
+            flow: false,
+        },
     };
     match root {
         None => Ok(nothing()),
-        Some(Node { content: Content::Scalar(text), .. }) if text.is_empty() => Ok(nothing()),
-        Some(root @ Node { content: Content::Map { .. }, .. }) => Ok(root),
+        Some(Node {
+            content: Content::Scalar(text),
+            ..
+        }) if text.is_empty() => Ok(nothing()),
+        Some(
+            root @ Node {
+                content: Content::Map { .. },
+                ..
+            },
+        ) => Ok(root),
         Some(other) => Err(ParseError {
             position: other.position,
             reason: "a settings file holds 'name: value' lines; this is none".into(),
@@ -128,15 +147,27 @@ impl<'a> TreeReader<'a> {
             Some(Ok(event)) => Ok(Some(event)),
             Some(Err(error)) => {
                 let mark = error.marker();
-                let position = Position { line: mark.line().max(1), column: mark.col() + 1 };
-                Err(ParseError { position, reason: error.info() })
+                let position = Position {
+                    line: mark.line().max(1),
+                    column: mark.col() + 1,
+                };
+                Err(ParseError {
+                    position,
+                    reason: error.info(),
+                })
             }
         }
     }
 
     fn more(&mut self) -> Result<(Event<'a>, Span), ParseError> {
-        let end = Position { line: self.text.lines().count().max(1), column: 1 };
-        self.next()?.ok_or(ParseError { position: end, reason: "the file ends in the middle of a value".into() })
+        let end = Position {
+            line: self.text.lines().count().max(1),
+            column: 1,
+        };
+        self.next()?.ok_or(ParseError {
+            position: end,
+            reason: "the file ends in the middle of a value".into(),
+        })
     }
 
     fn node(&mut self, event: Event<'a>, span: Span, depth: usize) -> Result<Node, ParseError> {
@@ -146,11 +177,21 @@ impl<'a> TreeReader<'a> {
         match event {
             Event::Scalar(_, _, _, Some(_))
             | Event::SequenceStart(_, _, Some(_))
-            | Event::MappingStart(_, _, Some(_)) => Err(parse_error(&span, "tags ('!…') mean nothing here")),
+            | Event::MappingStart(_, _, Some(_)) => {
+                Err(parse_error(&span, "tags ('!…') mean nothing here"))
+            }
             Event::Scalar(text, ..) => {
                 // The parser returns '~' for a missing value.
-                let text = if bytes(&span).is_empty() { String::new() } else { text.into_owned() };
-                Ok(Node { position: position(&span), span: bytes(&span), content: Content::Scalar(text) })
+                let text = if bytes(&span).is_empty() {
+                    String::new()
+                } else {
+                    text.into_owned()
+                };
+                Ok(Node {
+                    position: position(&span),
+                    span: bytes(&span),
+                    content: Content::Scalar(text),
+                })
             }
             Event::SequenceStart(style, ..) => {
                 let mut items = Vec::new();
@@ -164,9 +205,16 @@ impl<'a> TreeReader<'a> {
                 let mut extent = extent(&span, &end, style, last);
                 if let (StructureStyle::Block, Some(first)) = (style, items.first()) {
                     // The parser's span starts at the first item, not at its dash.
-                    extent.start = self.text[..first.span.start].rfind('-').unwrap_or(extent.start).min(extent.start);
+                    extent.start = self.text[..first.span.start]
+                        .rfind('-')
+                        .unwrap_or(extent.start)
+                        .min(extent.start);
                 }
-                Ok(Node { position: position(&span), span: extent, content: Content::List(items) })
+                Ok(Node {
+                    position: position(&span),
+                    span: extent,
+                    content: Content::List(items),
+                })
             }
             Event::MappingStart(style, ..) => {
                 let mut entries: Vec<Entry> = Vec::new();
@@ -178,23 +226,38 @@ impl<'a> TreeReader<'a> {
                     };
                     if let Some(first) = entries.iter().find(|entry| entry.key == key) {
                         let line = first.position.line;
-                        return Err(parse_error(&key_span, &format!("'{key}' is set in line {line} already")));
+                        return Err(parse_error(
+                            &key_span,
+                            &format!("'{key}' is set in line {line} already"),
+                        ));
                     }
                     let (event, span) = self.more()?;
                     let mut value = self.node(event, span, depth + 1)?;
                     if value.span.is_empty() {
                         // An empty value is located right after the colon, wherever the parser reports it.
                         let after = key_span.end.byte_offset().unwrap_or_default();
-                        let colon =
-                            self.text.get(after..).and_then(|rest| rest.find(':')).map_or(after, |at| after + at + 1);
+                        let colon = self
+                            .text
+                            .get(after..)
+                            .and_then(|rest| rest.find(':'))
+                            .map_or(after, |at| after + at + 1);
                         (value.span, value.position) = (colon..colon, position(&key_span));
                     }
-                    entries.push(Entry { key, position: position(&key_span), span: bytes(&key_span), value });
+                    entries.push(Entry {
+                        key,
+                        position: position(&key_span),
+                        span: bytes(&key_span),
+                        value,
+                    });
                 };
                 let last = entries.last().map(|entry| entry.value.span.end);
                 let flow = style == StructureStyle::Flow;
                 let content = Content::Map { entries, flow };
-                Ok(Node { position: position(&span), span: extent(&span, &end, style, last), content })
+                Ok(Node {
+                    position: position(&span),
+                    span: extent(&span, &end, style, last),
+                    content,
+                })
             }
             _ => Err(parse_error(&span, "references ('*…') mean nothing here")),
         }
@@ -216,11 +279,17 @@ fn bytes(span: &Span) -> Range<usize> {
 }
 
 fn position(span: &Span) -> Position {
-    Position { line: span.start.line().max(1), column: span.start.col() + 1 }
+    Position {
+        line: span.start.line().max(1),
+        column: span.start.col() + 1,
+    }
 }
 
 fn parse_error(span: &Span, reason: &str) -> ParseError {
-    ParseError { position: position(span), reason: reason.to_owned() }
+    ParseError {
+        position: position(span),
+        reason: reason.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -238,7 +307,11 @@ mod tests {
             .collect();
         assert_eq!(leaves[0], ("role".into(), 2, "worker"));
         assert_eq!((leaves[1].0.as_str(), leaves[1].1), ("swarm.listen", 4));
-        assert!(leaves[1].2.starts_with("- /ip4") && leaves[1].2.ends_with("'x y'"), "{:?}", leaves[1].2);
+        assert!(
+            leaves[1].2.starts_with("- /ip4") && leaves[1].2.ends_with("'x y'"),
+            "{:?}",
+            leaves[1].2
+        );
         assert_eq!(leaves[2], ("swarm.connections".into(), 7, "7"));
         assert_eq!(leaves[3], ("empty".into(), 8, ""));
         assert_eq!(parse("").unwrap().leaves(), vec![]);
@@ -267,7 +340,11 @@ mod tests {
             let found = parse(text).unwrap_err();
             assert!(found.reason.contains(words), "{text:?}: {found:?}");
             assert!(!found.reason.is_empty(), "{text:?}");
-            assert_eq!((found.position.line, found.position.column), (line, column), "{text:?}: {found:?}");
+            assert_eq!(
+                (found.position.line, found.position.column),
+                (line, column),
+                "{text:?}: {found:?}"
+            );
         }
         let deep = format!("a: {}1{}", "[".repeat(40), "]".repeat(40));
         assert!(parse(&deep).unwrap_err().reason.contains("deeper"));

@@ -101,7 +101,11 @@ pub(super) fn unusable(error: impl ToString) -> String {
 
 pub(super) fn shown(items: impl IntoIterator<Item = impl ToString>) -> Value {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    if items.is_empty() { Value::Unset } else { Value::List(items) }
+    if items.is_empty() {
+        Value::Unset
+    } else {
+        Value::List(items)
+    }
 }
 
 pub(super) fn optional(text: Option<impl ToString>) -> Value {
@@ -150,7 +154,11 @@ impl Shape {
         match self {
             Shape::Number(min, max) => format!("{min} to {max}"),
             Shape::Bytes(min, max) => format!("{} to {}", size(*min), size(*max)),
-            Shape::Time { min_ms, max_ms, zero } => {
+            Shape::Time {
+                min_ms,
+                max_ms,
+                zero,
+            } => {
                 let span = |ms: &u64| time(Duration::from_millis(*ms));
                 let zero = if *zero { ", or 0 for no limit" } else { "" };
                 format!("{} to {}{zero}", span(min_ms), span(max_ms))
@@ -198,27 +206,44 @@ impl Shape {
             Shape::Bytes(min, max) => match read_size(text) {
                 Some(n) if (*min..=*max).contains(&n) => Ok(Value::Bytes(n)),
                 Some(_) => Err(format!("is {}", shown())),
-                None => Err(format!("is '{}', which is no size such as 512KiB, 2GB or 1000000", shown())),
+                None => Err(format!(
+                    "is '{}', which is no size such as 512KiB, 2GB or 1000000",
+                    shown()
+                )),
             },
-            Shape::Time { min_ms, max_ms, zero } => match duration::parse(text) {
+            Shape::Time {
+                min_ms,
+                max_ms,
+                zero,
+            } => match duration::parse(text) {
                 Ok(span) if span.is_zero() && *zero => Ok(Value::Time(span)),
-                Ok(span) if (u128::from(*min_ms)..=u128::from(*max_ms)).contains(&span.as_millis()) => {
+                Ok(span)
+                    if (u128::from(*min_ms)..=u128::from(*max_ms)).contains(&span.as_millis()) =>
+                {
                     Ok(Value::Time(span))
                 }
                 Ok(_) => Err(format!("is {}", shown())),
-                Err(_) => Err(format!("is '{}', which is no span of time such as 500ms, 10s or 2m", shown())),
+                Err(_) => Err(format!(
+                    "is '{}', which is no span of time such as 500ms, 10s or 2m",
+                    shown()
+                )),
             },
             Shape::Flag => match text.to_ascii_lowercase().as_str() {
                 "true" | "yes" | "on" | "1" => Ok(Value::Flag(true)),
                 "false" | "no" | "off" | "0" => Ok(Value::Flag(false)),
                 _ => Err(format!("is '{}'", shown())),
             },
-            Shape::Choice(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
+            Shape::Choice(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text))
+            {
                 Some(word) => Ok(Value::Text((*word).to_owned())),
                 None => Err(format!("is '{}'", shown())),
             },
             Shape::Text(_) => Ok(Value::Text(text.to_owned())),
-            Shape::List(_) => self.read_list(text.split(',').map(str::trim).filter(|item| !item.is_empty())),
+            Shape::List(_) => self.read_list(
+                text.split(',')
+                    .map(str::trim)
+                    .filter(|item| !item.is_empty()),
+            ),
         }
     }
 
@@ -246,7 +271,10 @@ pub fn size(bytes: u64) -> String {
         ("KiB", 1 << 10),
         ("KB", 1_000),
     ];
-    match SHOWN.iter().find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit)) {
+    match SHOWN
+        .iter()
+        .find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit))
+    {
         Some((name, unit)) => format!("{}{name}", bytes / unit),
         None => bytes.to_string(),
     }
@@ -254,9 +282,17 @@ pub fn size(bytes: u64) -> String {
 
 /// Formats a duration in the largest unit that represents it exactly.
 pub fn time(span: Duration) -> String {
-    const SHOWN: [(&str, u128); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+    const SHOWN: [(&str, u128); 4] = [
+        ("d", 86_400_000),
+        ("h", 3_600_000),
+        ("m", 60_000),
+        ("s", 1_000),
+    ];
     let ms = span.as_millis();
-    match SHOWN.iter().find(|(_, unit)| ms >= *unit && ms.is_multiple_of(*unit)) {
+    match SHOWN
+        .iter()
+        .find(|(_, unit)| ms >= *unit && ms.is_multiple_of(*unit))
+    {
         Some((name, unit)) => format!("{}{name}", ms / unit),
         None if ms == 0 => "0".into(),
         None => format!("{ms}ms"),
@@ -282,20 +318,48 @@ mod tests {
         ] {
             assert_eq!(read_size(text), Some(bytes), "{text}");
         }
-        for text in ["", "GB", "2 XB", "-1", "1e9", "99999999999TB", "1..5k", "nan", "2GB extra"] {
+        for text in [
+            "",
+            "GB",
+            "2 XB",
+            "-1",
+            "1e9",
+            "99999999999TB",
+            "1..5k",
+            "nan",
+            "2GB extra",
+        ] {
             assert_eq!(read_size(text), None, "{text}");
         }
-        for bytes in [0, 1, 999, 1000, 1024, 1_500_000, 256 << 20, 2_000_000_000, u64::MAX] {
+        for bytes in [
+            0,
+            1,
+            999,
+            1000,
+            1024,
+            1_500_000,
+            256 << 20,
+            2_000_000_000,
+            u64::MAX,
+        ] {
             assert_eq!(read_size(&size(bytes)), Some(bytes), "{}", size(bytes));
         }
-        assert_eq!((size(256 << 20), size(2_000_000_000)), ("256MiB".into(), "2GB".into()));
+        assert_eq!(
+            (size(256 << 20), size(2_000_000_000)),
+            ("256MiB".into(), "2GB".into())
+        );
     }
 
     #[test]
     fn durations_round_trip() {
         for ms in [0, 1, 500, 1000, 1500, 60_000, 90_000, 3_600_000, 86_400_000] {
             let span = Duration::from_millis(ms);
-            assert_eq!(duration::parse(&time(span)).unwrap(), span, "{}", time(span));
+            assert_eq!(
+                duration::parse(&time(span)).unwrap(),
+                span,
+                "{}",
+                time(span)
+            );
         }
     }
 
@@ -306,10 +370,16 @@ mod tests {
         assert_eq!(number.read("10"), Err("is 10".into()));
         assert!(number.read("ten").unwrap_err().contains("no whole number"));
         assert_eq!(number.allowed(), "1 to 9");
-        let span = Shape::Time { min_ms: 1000, max_ms: 3_600_000, zero: true };
+        let span = Shape::Time {
+            min_ms: 1000,
+            max_ms: 3_600_000,
+            zero: true,
+        };
         assert_eq!(span.read("0"), Ok(Value::Time(Duration::ZERO)));
         assert_eq!(span.read("2m"), Ok(Value::Time(Duration::from_secs(120))));
-        assert!(span.read("2h").is_err() && span.read("soon").unwrap_err().contains("no span of time"));
+        assert!(
+            span.read("2h").is_err() && span.read("soon").unwrap_err().contains("no span of time")
+        );
         assert_eq!(span.allowed(), "1s to 1h, or 0 for no limit");
         let words = Shape::Choice(&["one", "two", "three"]);
         assert_eq!(words.read("TWO"), Ok(Value::Text("two".into())));
@@ -317,7 +387,10 @@ mod tests {
         assert!(words.read("four").is_err() && words.read(" ").is_err());
         assert_eq!(Shape::Flag.read("Yes"), Ok(Value::Flag(true)));
         let list = Shape::List("words");
-        assert_eq!(list.read("a, b,"), Ok(Value::List(vec!["a".into(), "b".into()])));
+        assert_eq!(
+            list.read("a, b,"),
+            Ok(Value::List(vec!["a".into(), "b".into()]))
+        );
         assert!(list.read(",").is_err());
     }
 }

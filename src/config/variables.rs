@@ -4,7 +4,15 @@ use super::keys::KEYS;
 
 const PREFIX: &str = "IPFS_KIT_";
 /// The variables of the global options, without the prefix.
-const OPTIONS: &[&str] = &["PATH", "CONFIG", "FORMAT", "API_URL", "API_TOKEN", "API_TOKEN_FILE", "API_CA_FILE"];
+const OPTIONS: &[&str] = &[
+    "PATH",
+    "CONFIG",
+    "FORMAT",
+    "API_URL",
+    "API_TOKEN",
+    "API_TOKEN_FILE",
+    "API_CA_FILE",
+];
 /// Those that task handlers get, and that the SDKs, the deployment files and the tests read.
 const OTHERS: &[&str] = &[
     "BIN",
@@ -30,7 +38,9 @@ const MIN_SIMILARITY: f64 = 0.6;
 
 /// The value of a variable; an empty one counts as unset.
 pub(crate) fn get(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.trim().is_empty())
+    std::env::var(name)
+        .ok()
+        .filter(|value| !value.trim().is_empty())
 }
 
 /// The names of this process's unknown variables.
@@ -40,16 +50,24 @@ pub(crate) fn unknown() -> Vec<String> {
 }
 
 fn is_unknown(name: &str) -> bool {
-    let Some(rest) = name.strip_prefix(PREFIX) else { return false };
-    let is_known = OPTIONS.contains(&rest) || OTHERS.contains(&rest) || KEYS.iter().any(|key| key.variable == name);
+    let Some(rest) = name.strip_prefix(PREFIX) else {
+        return false;
+    };
+    let is_known = OPTIONS.contains(&rest)
+        || OTHERS.contains(&rest)
+        || KEYS.iter().any(|key| key.variable == name);
     !is_known && get(name).is_some_and(|value| !is_service_link(name, &value))
 }
 
 /// Whether Kubernetes has set it for a Service whose name begins with `ipfs-kit`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
-    words.windows(2).any(|words| matches!(words, ["SERVICE", "HOST" | "PORT"]))
-        || words.windows(3).any(|words| matches!(words, ["PORT", _, "TCP" | "UDP" | "SCTP"]))
+    words
+        .windows(2)
+        .any(|words| matches!(words, ["SERVICE", "HOST" | "PORT"]))
+        || words
+            .windows(3)
+            .any(|words| matches!(words, ["PORT", _, "TCP" | "UDP" | "SCTP"]))
         || (name.ends_with("_PORT") && value.contains("://"))
 }
 
@@ -59,7 +77,10 @@ pub(crate) fn describe_unknown(name: &str) -> String {
         Some(nearest) => format!("did you mean {PREFIX}{nearest}?"),
         None => "'ipfs-kit config show --verbose' lists the variables".to_owned(),
     };
-    format!("unknown variable {} is ignored; {advice}", name.escape_debug())
+    format!(
+        "unknown variable {} is ignored; {advice}",
+        name.escape_debug()
+    )
 }
 
 fn nearest(typed: &str) -> Option<&'static str> {

@@ -56,7 +56,17 @@ impl BlockSink {
         let _adding = blocks.as_ref().map(Blocks::adding);
         let (batch, in_flight) = (Vec::new(), VecDeque::new());
         let syncs = content.syncs || options.pin || options.hold.is_some();
-        BlockSink { blocks, _adding, batch, bytes: 0, links: 0, in_flight, unsynced: 0, syncs, count: 0 }
+        BlockSink {
+            blocks,
+            _adding,
+            batch,
+            bytes: 0,
+            links: 0,
+            in_flight,
+            unsynced: 0,
+            syncs,
+            count: 0,
+        }
     }
 
     pub(super) async fn put(&mut self, out: LinkedBlock) -> Result<(), ContentError> {
@@ -67,7 +77,9 @@ impl BlockSink {
         self.bytes += out.block.data().len();
         self.links += out.links.len();
         self.batch.push(out);
-        let full = self.bytes >= BATCH_BYTES || self.batch.len() >= BATCH_BLOCKS || self.links >= BATCH_LINKS;
+        let full = self.bytes >= BATCH_BYTES
+            || self.batch.len() >= BATCH_BLOCKS
+            || self.links >= BATCH_LINKS;
         if full { self.flush().await } else { Ok(()) }
     }
 
@@ -75,7 +87,9 @@ impl BlockSink {
     async fn flush(&mut self) -> Result<(), ContentError> {
         let bytes = std::mem::take(&mut self.bytes);
         self.links = 0;
-        let Some(blocks) = self.blocks.clone().filter(|_| !self.batch.is_empty()) else { return Ok(()) };
+        let Some(blocks) = self.blocks.clone().filter(|_| !self.batch.is_empty()) else {
+            return Ok(());
+        };
         self.unsynced += bytes;
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
@@ -110,7 +124,9 @@ impl BlockSink {
 
 /// Concurrent hash tasks.
 fn hash_concurrency() -> usize {
-    std::thread::available_parallelism().map_or(2, |n| n.get() + 1).clamp(2, 16)
+    std::thread::available_parallelism()
+        .map_or(2, |n| n.get() + 1)
+        .clamp(2, 16)
 }
 
 async fn hash(
@@ -137,7 +153,11 @@ pub(super) async fn import(
 ) -> Result<FileRoot, ContentError> {
     let mut chunks = std::pin::pin!(chunks);
     let first = chunks.try_next().await?;
-    let second = if first.is_some() { chunks.try_next().await? } else { None };
+    let second = if first.is_some() {
+        chunks.try_next().await?
+    } else {
+        None
+    };
     if second.is_none() && params.layout == Layout::Balanced {
         let (leaf, root) = hash(params.clone(), first.unwrap_or_default(), *attributes).await?;
         sink.put(leaf).await?;
@@ -146,8 +166,9 @@ pub(super) async fn import(
     }
     let mut tree = TreeBuilder::new((**params).clone())?;
     let chunks = stream::iter(first.into_iter().chain(second).map(Ok)).chain(chunks);
-    let mut leaves =
-        chunks.map_ok(|chunk| hash(params.clone(), chunk, Attributes::default())).try_buffered(hash_concurrency());
+    let mut leaves = chunks
+        .map_ok(|chunk| hash(params.clone(), chunk, Attributes::default()))
+        .try_buffered(hash_concurrency());
     let mut bytes = 0;
     while let Some((out, root)) = leaves.try_next().await? {
         sink.put(out).await?;
@@ -172,7 +193,9 @@ pub(super) fn split_chunks(
     let state = (Box::pin(pieces), Some(Chunker::new(chunking)));
     futures::stream::try_unfold(state, |(mut pieces, mut chunker)| async move {
         loop {
-            let Some(current) = &mut chunker else { return Ok(None) };
+            let Some(current) = &mut chunker else {
+                return Ok(None);
+            };
             if let Some(chunk) = current.next_chunk() {
                 return Ok(Some((chunk, (pieces, chunker))));
             }
@@ -200,30 +223,63 @@ impl Content {
         let mut sink = BlockSink::new(self, &options);
         let progress = |bytes| report_progress(&options, "", bytes);
         let kept = options.file_attributes(&Attributes::default());
-        let root = import(&params, &kept, split_chunks(source, params.chunker), &mut sink, progress).await?;
+        let root = import(
+            &params,
+            &kept,
+            split_chunks(source, params.chunker),
+            &mut sink,
+            progress,
+        )
+        .await?;
         sink.finish().await?;
         let FileRoot { cid, size, tsize } = root;
         let (path, attributes) = (String::new(), Attributes::default());
-        let added = Added { path, cid, size, tsize, blocks: sink.count, attributes };
+        let added = Added {
+            path,
+            cid,
+            size,
+            tsize,
+            blocks: sink.count,
+            attributes,
+        };
         self.pin_or_hold(&root.cid, &options).await?;
         report_added(&options, &added).await;
         Ok(added)
     }
 
     /// Adds one file from a reader.
-    pub async fn add_reader(&self, source: impl AsyncRead + Send, options: AddOptions) -> Result<Added, ContentError> {
-        let pieces = ReaderStream::with_capacity(source, options.params.chunker.max_bytes().clamp(4096, 1 << 20));
+    pub async fn add_reader(
+        &self,
+        source: impl AsyncRead + Send,
+        options: AddOptions,
+    ) -> Result<Added, ContentError> {
+        let pieces = ReaderStream::with_capacity(
+            source,
+            options.params.chunker.max_bytes().clamp(4096, 1 << 20),
+        );
         self.add_stream(pieces, options).await
     }
 
     /// Adds one file from memory.
-    pub async fn add_bytes(&self, bytes: impl Into<Bytes>, options: AddOptions) -> Result<Added, ContentError> {
+    pub async fn add_bytes(
+        &self,
+        bytes: impl Into<Bytes>,
+        options: AddOptions,
+    ) -> Result<Added, ContentError> {
         let bytes = bytes.into();
-        self.add_stream(futures::stream::once(std::future::ready(Ok(bytes))), options).await
+        self.add_stream(
+            futures::stream::once(std::future::ready(Ok(bytes))),
+            options,
+        )
+        .await
     }
 
     /// Pins or holds a root whose blocks are durable, and announces it.
-    pub(super) async fn pin_or_hold(&self, root: &Cid, options: &AddOptions) -> Result<(), ContentError> {
+    pub(super) async fn pin_or_hold(
+        &self,
+        root: &Cid,
+        options: &AddOptions,
+    ) -> Result<(), ContentError> {
         if options.only_hash {
             return Ok(());
         }
@@ -231,7 +287,10 @@ impl Content {
             self.repo.pins().hold(owner, root).await?;
         }
         if options.pin {
-            self.repo.pins().add(root, PinKind::Recursive, options.pin_name.clone()).await?;
+            self.repo
+                .pins()
+                .add(root, PinKind::Recursive, options.pin_name.clone())
+                .await?;
         } else if options.hold.is_none() {
             self.list_added(&[*root]).await?;
         }
@@ -253,7 +312,15 @@ impl Content {
 
         // Outside peers know no manifest, and search for its links.
         if crate::dag::parts::is_manifest(root) {
-            for link in self.repo.blocks().links(root).await.ok().flatten().unwrap_or_default() {
+            for link in self
+                .repo
+                .blocks()
+                .links(root)
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+            {
                 routing.provide_later(&link).await;
             }
         }
@@ -269,17 +336,25 @@ impl Content {
 
 /// Reports progress, or drops the event while the queue is nearly full.
 pub(super) fn report_progress(options: &AddOptions, path: &str, bytes: u64) {
-    if let Some(events) = options.events.as_ref().filter(|_| options.news == AddEventFilter::All)
+    if let Some(events) = options
+        .events
+        .as_ref()
+        .filter(|_| options.news == AddEventFilter::All)
         && events.capacity() > 1
     {
-        let _ = events.try_send(AddEvent::Progress { path: path.to_owned(), bytes });
+        let _ = events.try_send(AddEvent::Progress {
+            path: path.to_owned(),
+            bytes,
+        });
     }
 }
 
 /// Reports an added item; a dropped receiver is no error.
 pub(super) async fn report_added(options: &AddOptions, added: &Added) {
-    if let Some(events) =
-        options.events.as_ref().filter(|_| options.news != AddEventFilter::Roots || !added.path.contains('/'))
+    if let Some(events) = options
+        .events
+        .as_ref()
+        .filter(|_| options.news != AddEventFilter::Roots || !added.path.contains('/'))
     {
         let _ = events.send(AddEvent::Added(Box::new(added.clone()))).await;
     }
@@ -295,16 +370,29 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn roots_are_reported_after_pinning_and_nested_items_immediately() {
         let dir = tempfile::tempdir().unwrap();
-        let content = Content::new(Repo::open(dir.path(), StoreOptions::default()).unwrap(), None, None);
+        let content = Content::new(
+            Repo::open(dir.path(), StoreOptions::default()).unwrap(),
+            None,
+            None,
+        );
         let (events, mut received) = mpsc::channel(10);
-        let options = AddOptions { events: Some(events), news: AddEventFilter::Added, ..AddOptions::default() };
+        let options = AddOptions {
+            events: Some(events),
+            news: AddEventFilter::Added,
+            ..AddOptions::default()
+        };
         let mut tree = content.add_tree(options).unwrap();
         let bytes = || stream::once(std::future::ready(Ok(Bytes::from_static(b"bytes"))));
         for path in ["z", "a", "folder/below"] {
-            tree.file(path.as_bytes(), Attributes::default(), bytes()).await.unwrap();
+            tree.file(path.as_bytes(), Attributes::default(), bytes())
+                .await
+                .unwrap();
         }
         let mut next = || match received.try_recv() {
-            Ok(AddEvent::Added(added)) => Some((added.path, content.repo().pins().get(&added.cid).unwrap().is_some())),
+            Ok(AddEvent::Added(added)) => Some((
+                added.path,
+                content.repo().pins().get(&added.cid).unwrap().is_some(),
+            )),
             _ => None,
         };
         assert_eq!(next().map(|(path, _)| path), Some("folder/below".into()));
@@ -320,17 +408,33 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_root_respects_max_directory_links() {
         let dir = tempfile::tempdir().unwrap();
-        let content = Content::new(Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap(), None, None);
+        let content = Content::new(
+            Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap(),
+            None,
+            None,
+        );
         let files = dir.path().join("large");
         std::fs::create_dir(&files).unwrap();
         for n in 0..600 {
             std::fs::write(files.join(format!("entry-{n:04}")), n.to_string()).unwrap();
         }
-        let params = ImportParams { max_directory_links: 64, hamt_fanout: 16, ..ImportParams::default() };
+        let params = ImportParams {
+            max_directory_links: 64,
+            hamt_fanout: 16,
+            ..ImportParams::default()
+        };
         for only_hash in [false, true] {
-            let options = AddOptions { params: params.clone(), only_hash, ..AddOptions::default() };
+            let options = AddOptions {
+                params: params.clone(),
+                only_hash,
+                ..AddOptions::default()
+            };
             let added = content.add_path(&files, true, options).await.unwrap();
-            assert_eq!(added.cid.to_string(), "QmdVPQ6DeLmAQcHxgN5EEK4rwUqyiU3wBPsm6FoCiTfzFN", "{only_hash}");
+            assert_eq!(
+                added.cid.to_string(),
+                "QmdVPQ6DeLmAQcHxgN5EEK4rwUqyiU3wBPsm6FoCiTfzFN",
+                "{only_hash}"
+            );
         }
     }
 }

@@ -44,7 +44,10 @@ pub(super) async fn add_path(
     let mut tree = content.add_tree(options.clone())?;
     let (sender, mut events) = mpsc::channel(READ_AHEAD);
     let walker = Walker::new(&root, &name, WalkOptions::new(&options, recursive));
-    let reader = PathReader { sender, chunking: options.params.chunker };
+    let reader = PathReader {
+        sender,
+        chunking: options.params.chunker,
+    };
     let reading = crate::base::spawn_blocking(move || {
         if let Err(ReadError::Error(error)) = reader.read(walker) {
             let _ = reader.sender.blocking_send(ReadEvent::Failed(error));
@@ -58,7 +61,10 @@ pub(super) async fn add_path(
                 tree.symlink(&path, found, &target).await?;
             }
             ReadEvent::File(path, found) => {
-                let chunks = FileChunks { events: &mut events, ended: false };
+                let chunks = FileChunks {
+                    events: &mut events,
+                    ended: false,
+                };
                 tree.chunks(&path, found, chunks).await?;
             }
             ReadEvent::Failed(error) => return Err(error),
@@ -67,7 +73,9 @@ pub(super) async fn add_path(
     }
     reading.await.map_err(ContentError::joined)?;
     let mut roots = tree.finish().await?;
-    roots.pop().ok_or_else(|| ContentError::Internal { what: "nothing was read".into() })
+    roots.pop().ok_or_else(|| ContentError::Internal {
+        what: "nothing was read".into(),
+    })
 }
 
 /// The chunks of one file. A type of its own, because the future around a closure here would not be `Send`.
@@ -89,7 +97,9 @@ impl Stream for FileChunks<'_> {
             Some(ReadEvent::Chunk(chunk)) => Some(Ok(chunk)),
             Some(ReadEvent::FileEnd) => None,
             Some(ReadEvent::Failed(error)) => Some(Err(error)),
-            _ => Some(Err(ContentError::Internal { what: "the reading thread ended".into() })),
+            _ => Some(Err(ContentError::Internal {
+                what: "the reading thread ended".into(),
+            })),
         })
     }
 }
@@ -113,7 +123,9 @@ struct PathReader {
 
 impl PathReader {
     fn send(&self, event: ReadEvent) -> Result<(), ReadError> {
-        self.sender.blocking_send(event).map_err(|_| ReadError::ReceiverClosed)
+        self.sender
+            .blocking_send(event)
+            .map_err(|_| ReadError::ReceiverClosed)
     }
 
     fn read(&self, mut walker: Walker) -> Result<(), ReadError> {
@@ -121,7 +133,9 @@ impl PathReader {
             match found {
                 WalkEvent::Dir(name, found) => self.send(ReadEvent::Dir(name, found))?,
                 WalkEvent::DirEnd(name) => self.send(ReadEvent::DirEnd(name))?,
-                WalkEvent::Symlink(name, found, target) => self.send(ReadEvent::Symlink(name, found, target))?,
+                WalkEvent::Symlink(name, found, target) => {
+                    self.send(ReadEvent::Symlink(name, found, target))?
+                }
                 WalkEvent::File(name, found, path, size) => {
                     let file = walker.open(&path)?;
                     self.send(ReadEvent::File(name, found))?;
@@ -141,7 +155,9 @@ impl PathReader {
         let mut left = size;
         loop {
             // One byte above the expected rest detects the end of the file without another buffer.
-            let capacity = left.saturating_add(1).clamp(4096, piece_bytes.max(4096) as u64) as usize;
+            let capacity = left
+                .saturating_add(1)
+                .clamp(4096, piece_bytes.max(4096) as u64) as usize;
             let mut piece = Vec::with_capacity(capacity.min(piece_bytes));
             let reading = (&mut file).take(piece_bytes as u64).read_to_end(&mut piece);
             let read = reading.map_err(|error| ContentError::io(path, error))?;

@@ -39,11 +39,17 @@ pub(crate) struct Incomplete {
 impl Incomplete {
     /// A line that begins with `label`, and one for each path.
     pub(crate) fn describe(&self, label: &str) -> String {
-        let name = self.name.as_ref().map(|name| format!(" {name:?}")).unwrap_or_default();
+        let name = self
+            .name
+            .as_ref()
+            .map(|name| format!(" {name:?}"))
+            .unwrap_or_default();
         let paths = self.missing.iter().filter(|path| **path != self.cid);
 
         let mut lines = vec![format!("{label} {}{name}", self.cid)];
-        lines.extend(paths.map(|path| format!("  missing {}", path.replace(char::is_control, "\u{fffd}"))));
+        lines.extend(
+            paths.map(|path| format!("  missing {}", path.replace(char::is_control, "\u{fffd}"))),
+        );
         lines.extend(self.has_more.then(|| "  and more".to_owned()));
         lines.join("\n")
     }
@@ -66,7 +72,11 @@ pub(crate) enum Lack {
 
 impl Content {
     /// Those of these pins that lack blocks.
-    pub(crate) async fn incomplete(&self, pins: &[Pin], lack: Lack) -> Result<Vec<Incomplete>, ContentError> {
+    pub(crate) async fn incomplete(
+        &self,
+        pins: &[Pin],
+        lack: Lack,
+    ) -> Result<Vec<Incomplete>, ContentError> {
         let mut search = LackSearch::new(self, lack);
         let mut found = Vec::new();
         for pin in pins {
@@ -74,7 +84,12 @@ impl Content {
                 let mut missing = search.paths_below(pin.cid).await?;
                 let has_more = missing.len() > MAX_PATHS;
                 missing.truncate(MAX_PATHS);
-                found.push(Incomplete { cid: pin.cid.to_string(), name: pin.name.clone(), missing, has_more });
+                found.push(Incomplete {
+                    cid: pin.cid.to_string(),
+                    name: pin.name.clone(),
+                    missing,
+                    has_more,
+                });
             }
         }
         Ok(found)
@@ -96,7 +111,9 @@ impl Content {
 
                 let source = repairing.source(pin.cid);
                 let fetched = match pin.kind {
-                    PinKind::Recursive => Box::pin(fetch_all(&source, pin.cid, None, &PinProgress::default())).await,
+                    PinKind::Recursive => {
+                        Box::pin(fetch_all(&source, pin.cid, None, &PinProgress::default())).await
+                    }
                     PinKind::Direct => source.claim(&pin.cid).await.map(drop),
                 };
                 if let Err(error) = fetched {
@@ -114,11 +131,19 @@ impl Content {
         is_in_tier: &(dyn Fn(u64) -> bool + Sync),
     ) -> Result<Branches, ContentError> {
         let blocks = self.repo.blocks();
-        let new_walk = || StoredBlocks::new(self).through_broken().ignoring(is_invalid_block);
+        let new_walk = || {
+            StoredBlocks::new(self)
+                .through_broken()
+                .ignoring(is_invalid_block)
+        };
         let reader = &new_walk();
 
-        let is_inside =
-            move |cid: Cid| async move { blocks.pack_of(&cid).await.map(|pack| pack.is_some_and(is_in_tier)) };
+        let is_inside = move |cid: Cid| async move {
+            blocks
+                .pack_of(&cid)
+                .await
+                .map(|pack| pack.is_some_and(is_in_tier))
+        };
         let find_inside = move |cid: Cid| async move {
             Ok(if is_inside(cid).await? {
                 Inspected::Found(())
@@ -128,7 +153,11 @@ impl Content {
         };
         let find_branch = move |cid: Cid| async move {
             let links = reader.read(cid).await?.links;
-            Ok(if links.is_empty() || is_inside(cid).await? { Inspected::Links(links) } else { Inspected::Found(()) })
+            Ok(if links.is_empty() || is_inside(cid).await? {
+                Inspected::Links(links)
+            } else {
+                Inspected::Found(())
+            })
         };
 
         let mut inside = DagSearch::new(1);
@@ -136,7 +165,8 @@ impl Content {
         let mut walk = new_walk();
         let mut found = Branches::default();
         for root in roots {
-            if inside.below(*root, find_inside).await?.is_empty() || outside.below(*root, find_branch).await?.is_empty()
+            if inside.below(*root, find_inside).await?.is_empty()
+                || outside.below(*root, find_branch).await?.is_empty()
             {
                 continue;
             }
@@ -154,12 +184,20 @@ impl Content {
     }
 
     /// How many of the blocks in `set`, which has their [`by_hash`] CIDs, these pins reach.
-    pub(crate) async fn count_reached(&self, pins: &[Pin], set: &CidSet) -> Result<u64, ContentError> {
+    pub(crate) async fn count_reached(
+        &self,
+        pins: &[Pin],
+        set: &CidSet,
+    ) -> Result<u64, ContentError> {
         let mut walk = self.blocks_of(pins).skipping_missing();
         let mut seen = CidSet::default();
         let mut count = 0;
         while let Some(page) = walk.next_page().await? {
-            count += page.iter().map(by_hash).filter(|cid| set.contains(cid) && seen.insert(cid)).count() as u64;
+            count += page
+                .iter()
+                .map(by_hash)
+                .filter(|cid| set.contains(cid) && seen.insert(cid))
+                .count() as u64;
         }
         Ok(count)
     }
@@ -204,7 +242,11 @@ impl LackSearch {
         let inspect = move |cid: Cid| async move {
             let block = reader.read(cid).await?;
             let is_lacking = block.size.is_none() && (lack == Lack::Any || blocks.is_broken(&cid));
-            Ok(if is_lacking { Inspected::Found(()) } else { Inspected::Links(block.links) })
+            Ok(if is_lacking {
+                Inspected::Found(())
+            } else {
+                Inspected::Links(block.links)
+            })
         };
 
         Ok(!self.search.below(root, inspect).await?.is_empty())
@@ -218,7 +260,10 @@ impl LackSearch {
             && let Some((cid, path)) = open.pop()
         {
             let mut entries = Vec::new();
-            if self.reads_left > 0 && path.len() < MAX_PATH_BYTES && self.content.repo.blocks().has(&cid).await? {
+            if self.reads_left > 0
+                && path.len() < MAX_PATH_BYTES
+                && self.content.repo.blocks().has(&cid).await?
+            {
                 self.reads_left -= 1;
                 // A file has no entries, and a folder that cannot be listed is named as a whole.
                 entries = self.content.directory_links(cid).await.unwrap_or_default();
@@ -227,7 +272,10 @@ impl LackSearch {
             let mut lacking = Vec::new();
             for entry in entries {
                 if lacking.len() <= MAX_PATHS && self.lacks_blocks(entry.cid).await? {
-                    lacking.push((entry.cid, format!("{path}/{}", String::from_utf8_lossy(&entry.name))));
+                    lacking.push((
+                        entry.cid,
+                        format!("{path}/{}", String::from_utf8_lossy(&entry.name)),
+                    ));
                 }
             }
 

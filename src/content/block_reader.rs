@@ -32,6 +32,8 @@ impl BlockReader {
     pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
         let (session, source) = (self.0.unpaced_session()?, self.0.without_prefetch());
         // The reader meets every error itself.
-        Some(session.spawn("fetch ahead", async move { drop(source.fetch_ahead(&cid).await) }))
+        Some(session.spawn("fetch ahead", async move {
+            drop(source.fetch_ahead(&cid).await)
+        }))
     }
 }

@@ -99,23 +99,39 @@ impl BlockSource {
 
     /// The same source, which lists its root when it first stores a block.
     pub(super) fn listing_in(self, pins: &Pins, list: Option<RootList>) -> Self {
-        let listing = list.map(|list| Arc::new(Listing { pins: pins.clone(), list, is_done: AtomicBool::new(false) }));
+        let listing = list.map(|list| {
+            Arc::new(Listing {
+                pins: pins.clone(),
+                list,
+                is_done: AtomicBool::new(false),
+            })
+        });
         BlockSource { listing, ..self }
     }
 
     async fn list_root(&self) {
         let Some(listing) = &self.listing else { return };
-        if self.reader.is_some() || self.root == Cid::default() || listing.is_done.swap(true, Ordering::Relaxed) {
+        if self.reader.is_some()
+            || self.root == Cid::default()
+            || listing.is_done.swap(true, Ordering::Relaxed)
+        {
             return;
         }
 
         let writing = async {
-            listing.pins.list_root(listing.list, self.root, RootState::Normal).await?;
+            listing
+                .pins
+                .list_root(listing.list, self.root, RootState::Normal)
+                .await?;
 
             // Otherwise a crash would leave the blocks below it on the disk for good.
             if listing.list == RootList::Released
                 && !listing.pins.is_listed(listing.list, &self.root)?
-                && self.blocks.links(&self.root).await?.is_some_and(|links| !links.is_empty())
+                && self
+                    .blocks
+                    .links(&self.root)
+                    .await?
+                    .is_some_and(|links| !links.is_empty())
             {
                 listing.pins.save_lists().await?;
             }
@@ -128,12 +144,19 @@ impl BlockSource {
 
     /// The same source for a caller that only passes the bytes on, and relies on no block being stored.
     pub(super) fn caching(self) -> Self {
-        BlockSource { reader: self.blocks.disk_cache().map(|cache| cache.reader()), keeping: Keeping::Optional, ..self }
+        BlockSource {
+            reader: self.blocks.disk_cache().map(|cache| cache.reader()),
+            keeping: Keeping::Optional,
+            ..self
+        }
     }
 
     /// The same source for a caller that relies on no block being stored. Only those of large cluster pins are not.
     pub(super) fn reading(self) -> Self {
-        BlockSource { keeping: Keeping::Usual, ..self }
+        BlockSource {
+            keeping: Keeping::Usual,
+            ..self
+        }
     }
 
     pub(super) fn on_member(self, member: Option<Arc<MemberState>>) -> Self {
@@ -142,7 +165,10 @@ impl BlockSource {
 
     /// The same source, which fails once it has fetched more than `bytes`.
     pub(super) fn with_fetch_limit(self, bytes: u64) -> Self {
-        BlockSource { fetched: Some(Arc::new((AtomicU64::new(0), bytes))), ..self }
+        BlockSource {
+            fetched: Some(Arc::new((AtomicU64::new(0), bytes))),
+            ..self
+        }
     }
 
     /// The same source, which fetches blocks within this limit.
@@ -152,11 +178,17 @@ impl BlockSource {
 
     /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead of it.
     pub(super) fn with_prefetch(&self, root: Cid, follow: Follow) -> Self {
-        BlockSource { prefetch: Some(Arc::new(BlockPrefetch::new(root, follow))), ..self.clone() }
+        BlockSource {
+            prefetch: Some(Arc::new(BlockPrefetch::new(root, follow))),
+            ..self.clone()
+        }
     }
 
     pub(super) fn without_prefetch(&self) -> Self {
-        BlockSource { prefetch: None, ..self.clone() }
+        BlockSource {
+            prefetch: None,
+            ..self.clone()
+        }
     }
 
     /// Tells the prefetch that the reader has passed a block of this size.
@@ -173,7 +205,9 @@ impl BlockSource {
 
     /// The session, once a block was missing, unless blocks have to come at a pace.
     pub(crate) fn unpaced_session(&self) -> Option<&Session> {
-        self.session.get().filter(|_| self.exchange.is_some() && self.throttle.is_none())
+        self.session
+            .get()
+            .filter(|_| self.exchange.is_some() && self.throttle.is_none())
     }
 
     /// The same source without the network.
@@ -196,16 +230,22 @@ impl BlockSource {
         cid::admit(cid)?;
         let bytes = match self.blocks.get(cid).await {
             Ok(Some(bytes)) => bytes,
-            Ok(None) if self.blocks.disk_cache().is_some() => Box::pin(self.get_by_cache(cid, declared)).await?,
+            Ok(None) if self.blocks.disk_cache().is_some() => {
+                Box::pin(self.get_by_cache(cid, declared)).await?
+            }
             Ok(None) => self.fetch(cid, declared).await?,
-            Err(damage @ StoreError::Tier { kind, .. }) if kind == Kind::Corrupt || self.blocks.is_broken(cid) => {
+            Err(damage @ StoreError::Tier { kind, .. })
+                if kind == Kind::Corrupt || self.blocks.is_broken(cid) =>
+            {
                 let hasty = BlockSource {
                     timeout: self.timeout.min(REPAIR_TIMEOUT),
                     listing: None,
                     member: None,
                     ..self.clone()
                 };
-                Box::pin(hasty.fetch(cid, declared)).await.map_err(|_| damage)?
+                Box::pin(hasty.fetch(cid, declared))
+                    .await
+                    .map_err(|_| damage)?
             }
             Err(error) => return Err(error.into()),
         };
@@ -231,9 +271,13 @@ impl BlockSource {
     /// Reads a block that is not stored from the disk cache, or fetches it. Unless this source is
     /// [`caching`](BlockSource::caching), the block is stored in both cases, as it would be without a cache.
     async fn get_by_cache(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
-        let Some(cache) = self.blocks.disk_cache() else { return self.fetch(cid, declared).await };
+        let Some(cache) = self.blocks.disk_cache() else {
+            return self.fetch(cid, declared).await;
+        };
         let bytes = match cache.get(cid, self.reader).await {
-            Some(bytes) if self.may_pass() && Box::pin(self.passes_by_block(cid, &bytes)).await => bytes,
+            Some(bytes) if self.may_pass() && Box::pin(self.passes_by_block(cid, &bytes)).await => {
+                bytes
+            }
             Some(bytes) => bytes,
             None => {
                 let _expected = self.reader.map(|reader| cache.expect(cid, reader));
@@ -252,10 +296,15 @@ impl BlockSource {
             return Ok(());
         }
         heavy::step(dag::decoding_cost(cid, bytes)).await;
-        let block = dag::with_links(Block::verify(*cid, bytes.clone())?, dag::links(cid, bytes).ok())?;
+        let block = dag::with_links(
+            Block::verify(*cid, bytes.clone())?,
+            dag::links(cid, bytes).ok(),
+        )?;
         self.list_root().await;
         match self.blocks.put(vec![block]).await {
-            Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => Ok(()),
+            Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => {
+                Ok(())
+            }
             stored => Ok(stored?),
         }
     }
@@ -271,11 +320,15 @@ impl BlockSource {
         if self.reader.is_none() {
             return self.claim(cid).await;
         }
-        if self.blocks.served_size(cid).await.is_none() && self.get(cid).await? == empty_dir().data() {
+        if self.blocks.served_size(cid).await.is_none()
+            && self.get(cid).await? == empty_dir().data()
+        {
             return Ok(0);
         }
         let size = self.blocks.served_size(cid).await;
-        size.map(u64::from).ok_or_else(|| ContentError::NotStored { cid: Box::new(*cid) })
+        size.map(u64::from).ok_or_else(|| ContentError::NotStored {
+            cid: Box::new(*cid),
+        })
     }
 
     /// Fetches a block that is not stored.
@@ -284,7 +337,9 @@ impl BlockSource {
             return Ok(empty_dir().data().clone());
         }
         let Some(exchange) = &self.exchange else {
-            return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
+            return Err(ContentError::NotFoundOffline {
+                cid: Box::new(*cid),
+            });
         };
 
         let bytes = match &self.member {
@@ -293,16 +348,24 @@ impl BlockSource {
                 self.release_ahead(cid).await;
                 // A repair has to store its block.
                 self.blocks.transit().remove(cid);
-                let bytes = self.receive(self.main_session(exchange), cid, declared).await?;
+                let bytes = self
+                    .receive(self.main_session(exchange), cid, declared)
+                    .await?;
                 self.list_root().await;
                 bytes
             }
         };
 
         if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
-            let count = fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
+            let count =
+                fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
             if count > limit {
-                return Err(DagError::TooLarge { what: "bytes fetched ahead", count, limit }.into());
+                return Err(DagError::TooLarge {
+                    what: "bytes fetched ahead",
+                    count,
+                    limit,
+                }
+                .into());
             }
         }
         Ok(bytes)
@@ -310,7 +373,10 @@ impl BlockSource {
 
     /// Lists the root before its block is stored, if it is to be reclaimed.
     async fn release_ahead(&self, cid: &Cid) {
-        if let Some(listing) = self.listing.as_ref().filter(|listing| listing.list == RootList::Released)
+        if let Some(listing) = self
+            .listing
+            .as_ref()
+            .filter(|listing| listing.list == RootList::Released)
             && *cid == self.root
             && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
         {
@@ -319,15 +385,27 @@ impl BlockSource {
     }
 
     fn main_session(&self, exchange: &Exchange) -> &Session {
-        self.session.get_or_init(|| exchange.session_of(&self.root, self.request.clone()))
+        self.session
+            .get_or_init(|| exchange.session_of(&self.root, self.request.clone()))
     }
 
-    async fn receive(&self, session: &Session, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
+    async fn receive(
+        &self,
+        session: &Session,
+        cid: &Cid,
+        declared: Option<u64>,
+    ) -> Result<Bytes, ContentError> {
         let fetch = async { session.get_within(cid, self.timeout).await };
-        Ok(match self.throttle.as_ref().filter(|throttle| throttle.pace.is_limited()) {
-            Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
-            None => fetch.await?,
-        })
+        Ok(
+            match self
+                .throttle
+                .as_ref()
+                .filter(|throttle| throttle.pace.is_limited())
+            {
+                Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
+                None => fetch.await?,
+            },
+        )
     }
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its size in bytes.
@@ -336,7 +414,11 @@ impl BlockSource {
     }
 
     /// As [`BlockSource::claim`], with one of the [`BlockSource::declared_sizes`].
-    pub(super) async fn claim_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<u64, ContentError> {
+    pub(super) async fn claim_sized(
+        &self,
+        cid: &Cid,
+        declared: Option<u64>,
+    ) -> Result<u64, ContentError> {
         // Only a pack that is found lost matters: its blocks are then absent. An outage is no reason to fetch them.
         self.blocks.is_in_doubt(cid).await?;
         if let Some(bytes) = self.blocks.claim(cid) {
@@ -350,17 +432,26 @@ impl BlockSource {
         match self.blocks.claim(cid) {
             Some(bytes) => Ok(bytes.into()),
             None if cid == empty_dir().cid() => Ok(0),
-            None => Err(ContentError::NotStored { cid: Box::new(*cid) }),
+            None => Err(ContentError::NotStored {
+                cid: Box::new(*cid),
+            }),
         }
     }
 
     /// The sizes in the links of a block, which only a throttle needs.
-    pub(super) async fn declared_sizes(&self, cid: &Cid) -> Result<HashMap<Cid, u64>, ContentError> {
+    pub(super) async fn declared_sizes(
+        &self,
+        cid: &Cid,
+    ) -> Result<HashMap<Cid, u64>, ContentError> {
         if self.rate().is_none() || Codec::from(cid.codec()) != Codec::DagPb {
             return Ok(HashMap::new());
         }
         let links = PbNode::decode_shared(&self.get(cid).await?)?.links;
-        Ok(links.into_iter().filter(|link| link.tsize > 0).map(|link| (link.cid, link.tsize)).collect())
+        Ok(links
+            .into_iter()
+            .filter(|link| link.tsize > 0)
+            .map(|link| (link.cid, link.tsize))
+            .collect())
     }
 
     /// The CIDs a block links to; the index has them for stored blocks.
@@ -381,7 +472,9 @@ impl BlockSource {
             return Ok(links);
         }
         if self.exchange.is_none() && self.blocks.is_broken(cid) {
-            return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
+            return Err(ContentError::NotFoundOffline {
+                cid: Box::new(*cid),
+            });
         }
         // Not stored, or stored under another codec.
         let bytes = self.get(cid).await?;
@@ -393,7 +486,10 @@ impl BlockSource {
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, ContentError>>;
 
 /// A stream of the items that `produce` sends. Polling the stream runs `produce`; dropping it cancels the work.
-pub(crate) fn channel_stream<T, P, F>(bound: usize, produce: P) -> BoxStream<'static, Result<T, ContentError>>
+pub(crate) fn channel_stream<T, P, F>(
+    bound: usize,
+    produce: P,
+) -> BoxStream<'static, Result<T, ContentError>>
 where
     T: Send + 'static,
     P: FnOnce(Sender<T>) -> F,
@@ -407,10 +503,16 @@ where
             let _ = errors.send(Err(error)).await;
         }
     };
-    stream::select(ReceiverStream::new(receiver), run.into_stream().filter_map(|()| std::future::ready(None))).boxed()
+    stream::select(
+        ReceiverStream::new(receiver),
+        run.into_stream().filter_map(|()| std::future::ready(None)),
+    )
+    .boxed()
 }
 
 /// The error of a send after the stream was dropped; no caller sees it.
 pub(crate) fn stream_closed<E>(_: E) -> ContentError {
-    ContentError::Internal { what: "the stream was dropped".into() }
+    ContentError::Internal {
+        what: "the stream was dropped".into(),
+    }
 }

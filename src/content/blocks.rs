@@ -23,7 +23,11 @@ pub struct BlockFormat {
 
 impl Default for BlockFormat {
     fn default() -> Self {
-        BlockFormat { codec: Codec::Raw, hash: Hash::Sha2_256, version: 1 }
+        BlockFormat {
+            codec: Codec::Raw,
+            hash: Hash::Sha2_256,
+            version: 1,
+        }
     }
 }
 
@@ -43,7 +47,12 @@ impl Content {
 
     /// Stores a block durably. As in Kubo, the bytes may be invalid for the codec; such a block can only be pinned
     /// directly, not recursively. Blocks of over 2 MiB need [`Content::with_big_blocks`].
-    pub async fn block_put(&self, data: impl Into<Bytes>, format: BlockFormat, pin: bool) -> Result<Cid, ContentError> {
+    pub async fn block_put(
+        &self,
+        data: impl Into<Bytes>,
+        format: BlockFormat,
+        pin: bool,
+    ) -> Result<Cid, ContentError> {
         let _adding = self.repo.blocks().adding();
         let cid = self.store_block(data.into(), format).await?;
         self.commit_blocks(&[cid], pin).await?;
@@ -52,13 +61,25 @@ impl Content {
 
     /// The first half of [`Content::block_put`], for several blocks that share a sync. The caller holds
     /// [`Blocks::adding`](crate::store::Blocks::adding) until [`Content::commit_blocks`] has returned.
-    pub(crate) async fn store_block(&self, data: Bytes, format: BlockFormat) -> Result<Cid, ContentError> {
+    pub(crate) async fn store_block(
+        &self,
+        data: Bytes,
+        format: BlockFormat,
+    ) -> Result<Cid, ContentError> {
         self.check_supplied_size(data.len())?;
-        let v0 = format.version == 0 && format.codec == Codec::DagPb && format.hash == Hash::Sha2_256;
-        let block = if v0 { Block::new_v0(data)? } else { Block::new(format.codec, format.hash, data)? };
+        let v0 =
+            format.version == 0 && format.codec == Codec::DagPb && format.hash == Hash::Sha2_256;
+        let block = if v0 {
+            Block::new_v0(data)?
+        } else {
+            Block::new(format.codec, format.hash, data)?
+        };
         let cid = *block.cid();
         let links = dag::links(block.cid(), block.data()).ok();
-        self.repo.blocks().put(vec![dag::with_links(block, links)?]).await?;
+        self.repo
+            .blocks()
+            .put(vec![dag::with_links(block, links)?])
+            .await?;
         Ok(cid)
     }
 
@@ -76,14 +97,21 @@ impl Content {
             }
             Ok(())
         };
-        stream::iter(cids.to_vec()).map(Ok).try_for_each_concurrent(CONCURRENT_PINS, commit).await
+        stream::iter(cids.to_vec())
+            .map(Ok)
+            .try_for_each_concurrent(CONCURRENT_PINS, commit)
+            .await
     }
 
     /// Removes blocks that no pin, hold or running operation needs; durable when it returns. The result has, for each
     /// CID in order, the reason when it was kept.
     ///
     /// Errors as a whole when the pinned set cannot be determined.
-    pub async fn block_remove(&self, cids: &[Cid], force: bool) -> Result<Vec<Result<(), ContentError>>, ContentError> {
+    pub async fn block_remove(
+        &self,
+        cids: &[Cid],
+        force: bool,
+    ) -> Result<Vec<Result<(), ContentError>>, ContentError> {
         let mut here = Vec::with_capacity(cids.len());
         for cid in cids {
             heavy::step(0).await;
@@ -94,9 +122,14 @@ impl Content {
         }
         let kept = self.remove_unless_kept(cids.to_vec()).await?;
         let outcome = |(cid, here): (&Cid, bool)| match kept.get(cid.hash()) {
-            Some(why) => Err(ContentError::StillKept { cid: Box::new(*cid), why: why.clone() }),
+            Some(why) => Err(ContentError::StillKept {
+                cid: Box::new(*cid),
+                why: why.clone(),
+            }),
             None if here || force => Ok(()),
-            None => Err(ContentError::NotFoundOffline { cid: Box::new(*cid) }),
+            None => Err(ContentError::NotFoundOffline {
+                cid: Box::new(*cid),
+            }),
         };
         Ok(cids.iter().zip(here).map(outcome).collect())
     }

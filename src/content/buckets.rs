@@ -10,7 +10,9 @@ impl Content {
     pub(crate) async fn buckets_of(&self, root: Cid) -> Result<BTreeSet<String>, ContentError> {
         let blocks = self.repo.blocks();
         let mut found = BTreeSet::new();
-        let Some(archive) = blocks.archive().filter(|_| blocks.archived().blocks > 0) else { return Ok(found) };
+        let Some(archive) = blocks.archive().filter(|_| blocks.archived().blocks > 0) else {
+            return Ok(found);
+        };
 
         let all = BTreeSet::from_iter(archive.buckets());
         let mut packs = BTreeSet::new();

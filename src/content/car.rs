@@ -53,7 +53,11 @@ impl Content {
         options: ExportOptions,
     ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static {
         let source = self.source(root).caching();
-        let source = if options.partial { source.offline() } else { source.with_prefetch(root, Follow::Links) };
+        let source = if options.partial {
+            source.offline()
+        } else {
+            source.with_prefetch(root, Follow::Links)
+        };
         channel_stream(4, move |sender| async move {
             let mut out = BytesMut::with_capacity(PIECE_BYTES + WHOLE_BYTES);
             out.put_slice(&car::header(&[root]));
@@ -63,11 +67,17 @@ impl Content {
                 if data.len() <= WHOLE_BYTES {
                     out.put_slice(&data);
                 } else {
-                    sender.send(Ok(out.split().freeze())).await.map_err(stream_closed)?;
+                    sender
+                        .send(Ok(out.split().freeze()))
+                        .await
+                        .map_err(stream_closed)?;
                     sender.send(Ok(data)).await.map_err(stream_closed)?;
                 }
                 if out.len() >= PIECE_BYTES {
-                    sender.send(Ok(out.split().freeze())).await.map_err(stream_closed)?;
+                    sender
+                        .send(Ok(out.split().freeze()))
+                        .await
+                        .map_err(stream_closed)?;
                 }
             }
             if !out.is_empty() {
@@ -80,7 +90,13 @@ impl Content {
     /// Starts an import of archives.
     pub fn import(&self) -> CarImport {
         let (roots, seen, stats) = (Vec::new(), CidSet::default(), ImportStats::default());
-        CarImport { content: self.clone(), roots, seen, stats, adding: self.repo.blocks().adding() }
+        CarImport {
+            content: self.clone(),
+            roots,
+            seen,
+            stats,
+            adding: self.repo.blocks().adding(),
+        }
     }
 }
 
@@ -97,7 +113,12 @@ impl ExportedBlocks {
     fn new(source: BlockSource, root: Cid, options: ExportOptions) -> Self {
         let mut walk = LinkWalk::new(Repeats::SkipVisited);
         walk.add_root(root, None);
-        ExportedBlocks { source, partial: options.partial, walk, ahead: Arc::new(Semaphore::new(AHEAD)) }
+        ExportedBlocks {
+            source,
+            partial: options.partial,
+            walk,
+            ahead: Arc::new(Semaphore::new(AHEAD)),
+        }
     }
 
     async fn next(&mut self) -> Result<Option<(Cid, Bytes)>, ContentError> {
@@ -127,10 +148,15 @@ impl ExportedBlocks {
 
     fn read_ahead(&mut self) {
         for (cid, started) in self.walk.upcoming(AHEAD, Option::is_none) {
-            let Ok(permit) = self.ahead.clone().try_acquire_owned() else { break };
+            let Ok(permit) = self.ahead.clone().try_acquire_owned() else {
+                break;
+            };
             let source = self.source.clone();
             let cid = *cid;
-            *started = Some((ReadAhead::start(async move { source.get(&cid).await }), permit));
+            *started = Some((
+                ReadAhead::start(async move { source.get(&cid).await }),
+                permit,
+            ));
         }
     }
 }
@@ -156,22 +182,36 @@ pub struct CarImport {
 impl CarImport {
     /// Reads one archive: verifies each block, decodes its links and stores it. An error names the last block before
     /// the malformed section.
-    pub async fn archive(&mut self, pieces: impl Stream<Item = io::Result<Bytes>> + Send) -> Result<(), ContentError> {
+    pub async fn archive(
+        &mut self,
+        pieces: impl Stream<Item = io::Result<Bytes>> + Send,
+    ) -> Result<(), ContentError> {
         let content = self.content.clone();
         let stored = batches(pieces).map_ok(|batch| {
             let (content, blocks) = (&content, content.repo.blocks().clone());
             async move {
-                let Batch { roots, sections, bytes, after } = batch;
+                let Batch {
+                    roots,
+                    sections,
+                    bytes,
+                    after,
+                } = batch;
                 content.check_sections(&sections, after)?;
-                let stats = ImportStats { blocks: sections.len() as u64, bytes };
+                let stats = ImportStats {
+                    blocks: sections.len() as u64,
+                    bytes,
+                };
                 let checked = crate::base::spawn_blocking(move || verify_sections(sections, after));
-                blocks.put(checked.await.map_err(ContentError::joined)??).await?;
+                blocks
+                    .put(checked.await.map_err(ContentError::joined)??)
+                    .await?;
                 Ok::<_, ContentError>((roots, stats))
             }
         });
         let mut stored = std::pin::pin!(stored.try_buffered(CONCURRENT_BATCHES));
         while let Some((roots, stats)) = stored.try_next().await? {
-            self.roots.extend(roots.into_iter().filter(|root| self.seen.insert(root)));
+            self.roots
+                .extend(roots.into_iter().filter(|root| self.seen.insert(root)));
             if (self.stats.bytes + stats.bytes) / SYNC_BYTES > self.stats.bytes / SYNC_BYTES {
                 self.content.repo.blocks().begin_sync();
             }
@@ -196,9 +236,14 @@ impl CarImport {
 }
 
 impl Content {
-    fn check_sections(&self, sections: &[Section], mut after: Option<Cid>) -> Result<(), ContentError> {
+    fn check_sections(
+        &self,
+        sections: &[Section],
+        mut after: Option<Cid>,
+    ) -> Result<(), ContentError> {
         for section in sections {
-            self.check_supplied_size(section.data.len()).map_err(|error| import_error(after, error))?;
+            self.check_supplied_size(section.data.len())
+                .map_err(|error| import_error(after, error))?;
             after = Some(section.cid);
         }
         Ok(())
@@ -206,8 +251,17 @@ impl Content {
 
     /// Pins an imported root if its whole DAG is stored, without asking the network.
     pub async fn pin_local(&self, root: &Cid) -> Result<(), ContentError> {
-        let _kept = (self.repo.pins().under_way(root), self.repo.blocks().adding());
-        fetch_all(&self.source(*root).offline(), *root, None, &PinProgress::default()).await?;
+        let _kept = (
+            self.repo.pins().under_way(root),
+            self.repo.blocks().adding(),
+        );
+        fetch_all(
+            &self.source(*root).offline(),
+            *root,
+            None,
+            &PinProgress::default(),
+        )
+        .await?;
         self.repo.blocks().sync().await?;
         self.repo.pins().add(root, PinKind::Recursive, None).await?;
         self.announce(root).await;
@@ -228,44 +282,62 @@ pub(super) struct Batch {
 pub(super) fn batches(
     pieces: impl Stream<Item = io::Result<Bytes>> + Send,
 ) -> impl Stream<Item = Result<Batch, ContentError>> + Send {
-    let state = (Box::pin(pieces), Some(CarReader::new()), None, None::<ContentError>);
-    futures::stream::try_unfold(state, |(mut pieces, mut reader, mut last, mut failure)| async move {
-        let mut batch = Batch { after: last, ..Batch::default() };
-        loop {
-            let Some(car) = &mut reader else { return Ok(None) };
-            while let Some(item) = car.next_item() {
-                match item {
-                    Item::Roots(roots) => batch.roots = roots,
-                    Item::Section(section) => {
-                        batch.bytes += section.data.len() as u64;
-                        last = Some(section.cid);
-                        batch.sections.push(section);
+    let state = (
+        Box::pin(pieces),
+        Some(CarReader::new()),
+        None,
+        None::<ContentError>,
+    );
+    futures::stream::try_unfold(
+        state,
+        |(mut pieces, mut reader, mut last, mut failure)| async move {
+            let mut batch = Batch {
+                after: last,
+                ..Batch::default()
+            };
+            loop {
+                let Some(car) = &mut reader else {
+                    return Ok(None);
+                };
+                while let Some(item) = car.next_item() {
+                    match item {
+                        Item::Roots(roots) => batch.roots = roots,
+                        Item::Section(section) => {
+                            batch.bytes += section.data.len() as u64;
+                            last = Some(section.cid);
+                            batch.sections.push(section);
+                        }
+                    }
+                    if batch.bytes >= BATCH_BYTES || batch.sections.len() >= BATCH_BLOCKS {
+                        return Ok(Some((batch, (pieces, reader, last, failure))));
                     }
                 }
-                if batch.bytes >= BATCH_BYTES || batch.sections.len() >= BATCH_BLOCKS {
-                    return Ok(Some((batch, (pieces, reader, last, failure))));
+                // Sections before the error are complete and are returned first.
+                match failure {
+                    Some(error) if batch.sections.is_empty() => {
+                        return Err(import_error(last, error));
+                    }
+                    Some(_) => return Ok(Some((batch, (pieces, reader, last, failure)))),
+                    None => {}
                 }
+                failure = match pieces.next().await {
+                    Some(Ok(piece)) => car.feed(piece).err().map(ContentError::from),
+                    Some(Err(error)) => Some(ContentError::Input(error)),
+                    None => match car.finish() {
+                        Ok(()) => return Ok(Some((batch, (pieces, None, last, None)))),
+                        Err(error) => Some(error.into()),
+                    },
+                };
             }
-            // Sections before the error are complete and are returned first.
-            match failure {
-                Some(error) if batch.sections.is_empty() => return Err(import_error(last, error)),
-                Some(_) => return Ok(Some((batch, (pieces, reader, last, failure)))),
-                None => {}
-            }
-            failure = match pieces.next().await {
-                Some(Ok(piece)) => car.feed(piece).err().map(ContentError::from),
-                Some(Err(error)) => Some(ContentError::Input(error)),
-                None => match car.finish() {
-                    Ok(()) => return Ok(Some((batch, (pieces, None, last, None)))),
-                    Err(error) => Some(error.into()),
-                },
-            };
-        }
-    })
+        },
+    )
 }
 
 fn import_error(after: Option<Cid>, source: impl Into<ContentError>) -> ContentError {
-    ContentError::Import { after: after.map(Box::new), source: Box::new(source.into()) }
+    ContentError::Import {
+        after: after.map(Box::new),
+        source: Box::new(source.into()),
+    }
 }
 
 /// Hashes sections and reads their links.
@@ -286,5 +358,8 @@ pub(super) fn verify_sections(
 pub(super) fn verify_section(section: Section) -> Result<LinkedBlock, DagError> {
     let cid = section.cid;
     let block = section.verify()?;
-    Ok(LinkedBlock { links: dag::links(&cid, block.data())?, block })
+    Ok(LinkedBlock {
+        links: dag::links(&cid, block.data())?,
+        block,
+    })
 }

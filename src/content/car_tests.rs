@@ -21,7 +21,10 @@ struct Fixture {
 fn fixture() -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let repo = Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap();
-    Fixture { content: Content::new(repo, None, None), _dir: dir }
+    Fixture {
+        content: Content::new(repo, None, None),
+        _dir: dir,
+    }
 }
 
 fn raw(text: &str) -> Block {
@@ -29,13 +32,33 @@ fn raw(text: &str) -> Block {
 }
 
 fn node(links: &[&Block]) -> Block {
-    let links = links.iter().map(|b| PbLink { cid: *b.cid(), name: Vec::new(), tsize: 0 }).collect();
-    Block::new(Codec::DagPb, Hash::Sha2_256, PbNode { links, data: None }.encode()).unwrap()
+    let links = links
+        .iter()
+        .map(|b| PbLink {
+            cid: *b.cid(),
+            name: Vec::new(),
+            tsize: 0,
+        })
+        .collect();
+    Block::new(
+        Codec::DagPb,
+        Hash::Sha2_256,
+        PbNode { links, data: None }.encode(),
+    )
+    .unwrap()
 }
 
 async fn put(content: &Content, blocks: &[&Block]) {
-    let new = |b: &&Block| LinkedBlock { block: (*b).clone(), links: crate::dag::links(b.cid(), b.data()).unwrap() };
-    content.repo.blocks().put(blocks.iter().map(new).collect()).await.unwrap();
+    let new = |b: &&Block| LinkedBlock {
+        block: (*b).clone(),
+        links: crate::dag::links(b.cid(), b.data()).unwrap(),
+    };
+    content
+        .repo
+        .blocks()
+        .put(blocks.iter().map(new).collect())
+        .await
+        .unwrap();
 }
 
 async fn export(content: &Content, root: &Block, partial: bool) -> Result<Vec<u8>, ContentError> {
@@ -69,10 +92,16 @@ fn write(roots: &[Cid], blocks: &[&Block]) -> Vec<u8> {
     out
 }
 
-async fn import(content: &Content, archives: &[&[u8]]) -> Result<(Vec<Cid>, ImportStats), ContentError> {
+async fn import(
+    content: &Content,
+    archives: &[&[u8]],
+) -> Result<(Vec<Cid>, ImportStats), ContentError> {
     let mut import = content.import();
     for archive in archives {
-        let pieces: Vec<_> = archive.chunks(1000).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+        let pieces: Vec<_> = archive
+            .chunks(1000)
+            .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+            .collect();
         import.archive(stream::iter(pieces)).await?;
     }
     let stats = import.stats();
@@ -103,31 +132,71 @@ async fn a_missing_block_fails_the_export_or_is_skipped() {
     put(&fixture.content, &[&root, &d, &e]).await;
     let error = export(&fixture.content, &root, false).await.unwrap_err();
     assert!(error.to_string().contains(&a.cid().to_string()), "{error}");
-    assert_eq!(order(&export(&fixture.content, &root, true).await.unwrap()), [*root.cid(), *e.cid()]);
+    assert_eq!(
+        order(&export(&fixture.content, &root, true).await.unwrap()),
+        [*root.cid(), *e.cid()]
+    );
     // This hash function (sha2-256-trunc254-padded) is not supported, so no repo has the block.
-    let link = [&b"\x81\xd8\x2a\x58\x26\x00\x01\x55\x92\x20\x20"[..], &[7; 32]].concat();
+    let link = [
+        &b"\x81\xd8\x2a\x58\x26\x00\x01\x55\x92\x20\x20"[..],
+        &[7; 32],
+    ]
+    .concat();
     let foreign = Block::new(Codec::DagCbor, Hash::Sha2_256, link).unwrap();
     put(&fixture.content, &[&foreign]).await;
-    assert_eq!(order(&export(&fixture.content, &foreign, true).await.unwrap()), [*foreign.cid()]);
+    assert_eq!(
+        order(&export(&fixture.content, &foreign, true).await.unwrap()),
+        [*foreign.cid()]
+    );
     // A stored but malformed block is an error, not skipped.
     let malformed = Block::new(Codec::DagPb, Hash::Sha2_256, &b"\x1a\x00"[..]).unwrap();
     let root = node(&[&malformed]);
     put(&fixture.content, &[&root]).await;
-    fixture.content.repo.blocks().put(vec![LinkedBlock { block: malformed, links: Vec::new() }]).await.unwrap();
-    assert_eq!(export(&fixture.content, &root, true).await.unwrap_err().kind(), Kind::Corrupt);
+    fixture
+        .content
+        .repo
+        .blocks()
+        .put(vec![LinkedBlock {
+            block: malformed,
+            links: Vec::new(),
+        }])
+        .await
+        .unwrap();
+    assert_eq!(
+        export(&fixture.content, &root, true)
+            .await
+            .unwrap_err()
+            .kind(),
+        Kind::Corrupt
+    );
 }
 
 #[tokio::test]
 async fn an_exported_folder_is_imported_and_pinned() {
     let (from, to) = (fixture(), fixture());
     let big = vec![7; 3_000_000];
-    let options = || AddOptions { pin: false, ..AddOptions::default() };
+    let options = || AddOptions {
+        pin: false,
+        ..AddOptions::default()
+    };
     let mut tree = from.content.add_tree(options()).unwrap();
     for n in 0..2000 {
         let bytes = format!("file {n}").into_bytes();
-        tree.file(format!("all/{n}").as_bytes(), NO_ATTRIBUTES, stream::iter([Ok(Bytes::from(bytes))])).await.unwrap();
+        tree.file(
+            format!("all/{n}").as_bytes(),
+            NO_ATTRIBUTES,
+            stream::iter([Ok(Bytes::from(bytes))]),
+        )
+        .await
+        .unwrap();
     }
-    tree.file(b"all/big", NO_ATTRIBUTES, stream::iter([Ok(Bytes::from(big.clone()))])).await.unwrap();
+    tree.file(
+        b"all/big",
+        NO_ATTRIBUTES,
+        stream::iter([Ok(Bytes::from(big.clone()))]),
+    )
+    .await
+    .unwrap();
     let root = tree.finish().await.unwrap().last().unwrap().cid;
     let block = Block::verify(root, from.content.block_get(&root).await.unwrap()).unwrap();
     let archive = export(&from.content, &block, false).await.unwrap();
@@ -137,7 +206,9 @@ async fn an_exported_folder_is_imported_and_pinned() {
     assert_eq!(stats.blocks, order(&archive).len() as u64);
     to.content.pin_local(&root).await.unwrap();
     assert!(to.content.holds(&root).await.unwrap());
-    let path = format!("{root}/big").parse::<crate::dag::DagPath>().unwrap();
+    let path = format!("{root}/big")
+        .parse::<crate::dag::DagPath>()
+        .unwrap();
     assert_eq!(to.content.cat_all(path, u64::MAX).await.unwrap(), big);
 }
 
@@ -151,12 +222,18 @@ async fn a_dag_may_be_spread_over_archives_and_roots_may_be_absent() {
     let second = write(&[*root.cid()], &[&leaf, &leaf]);
     let (roots, stats) = import(&fixture.content, &[&first, &second]).await.unwrap();
     assert_eq!(roots, [*root.cid(), *absent.cid()]);
-    assert_eq!((stats.blocks, stats.bytes), (3, root.data().len() as u64 + 8));
+    assert_eq!(
+        (stats.blocks, stats.bytes),
+        (3, root.data().len() as u64 + 8)
+    );
     fixture.content.pin_local(root.cid()).await.unwrap();
     let error = fixture.content.pin_local(absent.cid()).await.unwrap_err();
     assert_eq!(error.kind(), Kind::NotFound);
     let pins = fixture.content.repo.pins();
-    assert_eq!(pins.get(root.cid()).unwrap().unwrap().kind, PinKind::Recursive);
+    assert_eq!(
+        pins.get(root.cid()).unwrap().unwrap().kind,
+        PinKind::Recursive
+    );
     assert!(pins.get(absent.cid()).unwrap().is_none());
 }
 
@@ -169,13 +246,22 @@ async fn malformed_archives_are_refused_with_the_last_valid_block() {
     *lying.last_mut().unwrap() ^= 1;
     let malformed = Block::new(Codec::DagPb, Hash::Sha2_256, &b"\x1a\x00"[..]).unwrap();
     let malformed = write(&[*a.cid()], &[&a, &malformed]);
-    for (archive, kind) in
-        [(&lying[..], Kind::Invalid), (&good[..good.len() - 1], Kind::Corrupt), (&malformed, Kind::Corrupt)]
-    {
+    for (archive, kind) in [
+        (&lying[..], Kind::Invalid),
+        (&good[..good.len() - 1], Kind::Corrupt),
+        (&malformed, Kind::Corrupt),
+    ] {
         let error = import(&fixture.content, &[archive]).await.unwrap_err();
-        assert!(error.to_string().contains(&format!("after block {}", a.cid())), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains(&format!("after block {}", a.cid())),
+            "{error}"
+        );
         assert_eq!(error.kind(), kind, "{error}");
     }
-    let error = import(&fixture.content, &[b"no archive at all"]).await.unwrap_err();
+    let error = import(&fixture.content, &[b"no archive at all"])
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("at the beginning"), "{error}");
 }

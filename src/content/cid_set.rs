@@ -15,13 +15,21 @@ pub(super) struct CidMap<V> {
 
 impl<V> Default for CidMap<V> {
     fn default() -> Self {
-        CidMap { keys: Default::default(), values: HashMap::new() }
+        CidMap {
+            keys: Default::default(),
+            values: HashMap::new(),
+        }
     }
 }
 
 impl<V> CidMap<V> {
     fn key(&self, cid: &Cid) -> [u64; 2] {
-        let parts = (u64::from(cid.version()), cid.codec(), cid.hash().code(), cid.hash().digest());
+        let parts = (
+            u64::from(cid.version()),
+            cid.codec(),
+            cid.hash().code(),
+            cid.hash().digest(),
+        );
         self.keys.each_ref().map(|keys| keys.hash_one(parts))
     }
 

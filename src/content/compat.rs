@@ -2,7 +2,10 @@
 
 use super::{
     AddEventFilter, IgnoreRules, Repair, TarMetadata, VerifyEvent, WalkEvent,
-    repo_transfer::{FilesImport, ImportCounters, ImportEvent, ImportProgress, Skipped, SourceBlock, TransferError},
+    repo_transfer::{
+        FilesImport, ImportCounters, ImportEvent, ImportProgress, Skipped, SourceBlock,
+        TransferError,
+    },
 };
 
 #[doc(hidden)]

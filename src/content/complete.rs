@@ -26,7 +26,12 @@ impl CompleteRoots {
 impl Content {
     /// As [`Content::holds`], but a "yes" may be some seconds old.
     pub(crate) async fn held_lately(&self, root: &Cid) -> Result<bool, ContentError> {
-        if self.complete.lock().get(root).is_some_and(|at| at.elapsed() < LIFETIME) {
+        if self
+            .complete
+            .lock()
+            .get(root)
+            .is_some_and(|at| at.elapsed() < LIFETIME)
+        {
             return Ok(true);
         }
         if self.repo.pins().get(root)?.is_some() {
@@ -43,7 +48,10 @@ impl Content {
     }
 
     /// The blocks of a DAG; `None` if one is not stored.
-    pub(super) async fn count_if_complete(&self, root: &Cid) -> Result<Option<usize>, ContentError> {
+    pub(super) async fn count_if_complete(
+        &self,
+        root: &Cid,
+    ) -> Result<Option<usize>, ContentError> {
         let mut walk = self.stored_blocks(*root).storing_cached();
         let mut count = 0;
         while let Some(block) = walk.next().await? {

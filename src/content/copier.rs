@@ -110,7 +110,9 @@ impl Copier {
 
     /// The least size of a DAG that was refused for a quota.
     pub(crate) fn size_over_quota(&self, root: &Cid) -> Option<u64> {
-        self.refusal(root).filter(|refusal| refusal.is_for_quota).map(|refusal| refusal.bytes)
+        self.refusal(root)
+            .filter(|refusal| refusal.is_for_quota)
+            .map(|refusal| refusal.bytes)
     }
 
     async fn try_fetch(
@@ -126,8 +128,14 @@ impl Copier {
         }
 
         // Before the hold, or each retry would keep its leftover from the puts that need the space.
-        if let Some(Refusal { bytes, is_for_quota: false, .. }) = refusal {
-            self.ask_for_space(bytes.saturating_sub(content.stored_bytes(root).await?)).await;
+        if let Some(Refusal {
+            bytes,
+            is_for_quota: false,
+            ..
+        }) = refusal
+        {
+            self.ask_for_space(bytes.saturating_sub(content.stored_bytes(root).await?))
+                .await;
             // That may have reclaimed the leftover.
             self.check_space(bytes.saturating_sub(content.stored_bytes(root).await?))?;
         }
@@ -139,7 +147,11 @@ impl Copier {
         }
 
         let quota = quota.await;
-        if let Some(Refusal { bytes, is_for_quota: true, .. }) = refusal
+        if let Some(Refusal {
+            bytes,
+            is_for_quota: true,
+            ..
+        }) = refusal
             && bytes > quota
         {
             return Err(CopyFailure::OverQuota { bytes });
@@ -154,7 +166,11 @@ impl Copier {
         }
 
         let is_large = declared > self.free_bytes() / CONCURRENT_DAGS as u64;
-        let _large = if is_large { self.large.acquire().await.ok() } else { None };
+        let _large = if is_large {
+            self.large.acquire().await.ok()
+        } else {
+            None
+        };
         let _dag = self.dags.acquire().await.ok();
 
         // Each estimate ends at the free space, of which reclaiming may make more.
@@ -171,19 +187,38 @@ impl Copier {
     /// The bytes that a DAG still needs at least, if that is more than is free.
     async fn missing_above_free(&self, root: Cid) -> Result<Option<u64>, ContentError> {
         let before = self.content.stored_bytes(root).await?;
-        let Some(missing) = self.content.size_above(root, self.free_bytes(), Counted::Missing).await? else {
+        let Some(missing) = self
+            .content
+            .size_above(root, self.free_bytes(), Counted::Missing)
+            .await?
+        else {
             return Ok(None);
         };
 
-        let sampled = self.content.stored_bytes(root).await?.saturating_sub(before);
+        let sampled = self
+            .content
+            .stored_bytes(root)
+            .await?
+            .saturating_sub(before);
         Ok(Some(missing.saturating_sub(sampled)))
     }
 
-    async fn fetch_within(&self, root: Cid, quota: u64, progress: &PinProgress) -> Result<(), CopyFailure> {
+    async fn fetch_within(
+        &self,
+        root: Cid,
+        quota: u64,
+        progress: &PinProgress,
+    ) -> Result<(), CopyFailure> {
         let source = self.content.source(root).with_fetch_limit(quota);
 
         match fetch_all(&source, root, None, progress).await {
-            Ok(()) => Ok(self.content.repo.blocks().sync().await.map_err(ContentError::from)?),
+            Ok(()) => Ok(self
+                .content
+                .repo
+                .blocks()
+                .sync()
+                .await
+                .map_err(ContentError::from)?),
             Err(ContentError::Dag(DagError::TooLarge { count, limit, .. })) if limit == quota => {
                 Err(CopyFailure::OverQuota { bytes: count })
             }
@@ -201,7 +236,11 @@ impl Copier {
 
     fn check_space(&self, needed: u64) -> Result<(), CopyFailure> {
         let free = self.free_bytes();
-        if needed > free { Err(CopyFailure::NoSpace { needed, free }) } else { Ok(()) }
+        if needed > free {
+            Err(CopyFailure::NoSpace { needed, free })
+        } else {
+            Ok(())
+        }
     }
 
     /// Remembers the size of a DAG that does not fit, and gives up its blocks, although its pin lacks copies.
@@ -211,16 +250,30 @@ impl Copier {
             CopyFailure::OverQuota { bytes } => (*bytes, true),
             CopyFailure::NoSpace { needed, .. } => (stored.saturating_add(*needed), false),
             // The size is unknown: another attempt needs clearly more space than this one had.
-            CopyFailure::Content(_) => (stored + stored / 8 + self.free_bytes().min(MAX_BATCH_BYTES) + 1, false),
+            CopyFailure::Content(_) => (
+                stored + stored / 8 + self.free_bytes().min(MAX_BATCH_BYTES) + 1,
+                false,
+            ),
         };
 
         let earlier = self.refusal(&root);
         let at = earlier.map_or_else(time::now, |earlier| earlier.at);
-        self.refusals().put(root, Refusal { bytes, is_for_quota, at });
+        self.refusals().put(
+            root,
+            Refusal {
+                bytes,
+                is_for_quota,
+                at,
+            },
+        );
 
         // A retry that has fetched nothing does not begin another grace time.
         if earlier.is_none() && !self.content.has_all_blocks(&root).await? {
-            self.content.repo.pins().list_root(RootList::Released, root, RootState::Leftover).await?;
+            self.content
+                .repo
+                .pins()
+                .list_root(RootList::Released, root, RootState::Leftover)
+                .await?;
         }
         Ok(())
     }
@@ -231,11 +284,16 @@ impl Copier {
     }
 
     fn refusal(&self, root: &Cid) -> Option<Refusal> {
-        self.refusals().get(root).copied().filter(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME)
+        self.refusals()
+            .get(root)
+            .copied()
+            .filter(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME)
     }
 
     fn unfinished(&self) -> MutexGuard<'_, LruCache<Cid, ()>> {
-        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unfinished
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refusals(&self) -> MutexGuard<'_, LruCache<Cid, Refusal>> {

@@ -31,7 +31,10 @@ const AHEAD_IN_DIR: usize = 32;
 impl Content {
     /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
     /// a round trip each.
-    pub fn walk(&self, root: Cid) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
+    pub fn walk(
+        &self,
+        root: Cid,
+    ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
         self.walk_below(root, root)
     }
 
@@ -41,8 +44,13 @@ impl Content {
         root: Cid,
         cid: Cid,
     ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
-        let source = self.source(root).caching().with_prefetch(cid, Follow::Entries);
-        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(cid, Vec::new()))
+        let source = self
+            .source(root)
+            .caching()
+            .with_prefetch(cid, Follow::Entries);
+        channel_stream(8, move |sender| {
+            TreeSender { source, sender }.send_tree(cid, Vec::new())
+        })
     }
 
     /// Walks a directory without its entries `skipped`. It has no prefetch, which would fetch those too.
@@ -52,7 +60,9 @@ impl Content {
         skipped: Vec<Vec<u8>>,
     ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
         let source = self.source(root).caching();
-        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(root, skipped))
+        channel_stream(8, move |sender| {
+            TreeSender { source, sender }.send_tree(root, skipped)
+        })
     }
 }
 
@@ -77,10 +87,21 @@ impl TreeSender {
         walk.add_root(root, Entry::default());
 
         let mut path = Vec::new();
-        while let Some((cid, Entry { name, depth, started })) = walk.pop() {
+        while let Some((
+            cid,
+            Entry {
+                name,
+                depth,
+                started,
+            },
+        )) = walk.pop()
+        {
             if depth > MAX_DEPTH {
-                let error =
-                    DagError::TooLarge { what: "levels of folders", count: depth as u64, limit: MAX_DEPTH as u64 };
+                let error = DagError::TooLarge {
+                    what: "levels of folders",
+                    count: depth as u64,
+                    limit: MAX_DEPTH as u64,
+                };
                 return Err(error.into());
             }
             if depth > 0 {
@@ -90,14 +111,29 @@ impl TreeSender {
 
             // This entry needs no permit, so that deep trees make progress when all are taken.
             let block = started.map_or_else(|| self.request(cid), |(block, _permit)| block);
-            for (cid, entry) in walk.upcoming(AHEAD_IN_DIR, |entry| entry.depth == depth && entry.started.is_none()) {
-                let Ok(permit) = permits.clone().try_acquire_owned() else { break };
+            for (cid, entry) in walk.upcoming(AHEAD_IN_DIR, |entry| {
+                entry.depth == depth && entry.started.is_none()
+            }) {
+                let Ok(permit) = permits.clone().try_acquire_owned() else {
+                    break;
+                };
                 entry.started = Some((self.request(*cid), permit));
             }
 
-            let mut entries = self.send_node(cid, block.finish().await?, path.clone()).await?;
+            let mut entries = self
+                .send_node(cid, block.finish().await?, path.clone())
+                .await?;
             entries.retain(|entry| depth > 0 || !skipped.contains(&entry.name));
-            let note = |entry: DirEntry| (entry.cid, Entry { name: entry.name, depth: depth + 1, started: None });
+            let note = |entry: DirEntry| {
+                (
+                    entry.cid,
+                    Entry {
+                        name: entry.name,
+                        depth: depth + 1,
+                        started: None,
+                    },
+                )
+            };
             walk.follow_noted(entries.into_iter().map(note))?;
         }
         Ok(())
@@ -109,7 +145,12 @@ impl TreeSender {
     }
 
     /// Sends the events of one node, and returns its entries if it is a directory.
-    async fn send_node(&self, cid: Cid, bytes: Bytes, path: Vec<Vec<u8>>) -> Result<Vec<DirEntry>, ContentError> {
+    async fn send_node(
+        &self,
+        cid: Cid,
+        bytes: Bytes,
+        path: Vec<Vec<u8>>,
+    ) -> Result<Vec<DirEntry>, ContentError> {
         let attributes = attributes(&cid, &bytes);
         if !attributes.is_empty() {
             self.send(TreeEvent::Attributes(attributes)).await?;
@@ -118,11 +159,23 @@ impl TreeSender {
         match node(&self.source, &cid, &bytes).await? {
             UnixFsNode::Symlink(target) => self.send(TreeEvent::Symlink { path, target }).await?,
             UnixFsNode::File(file) => {
-                self.send(TreeEvent::File { path, size: file.size }).await?;
+                self.send(TreeEvent::File {
+                    path,
+                    size: file.size,
+                })
+                .await?;
                 drop(file);
                 let all = 0..u64::MAX;
-                send_file(&self.source, cid, Some(bytes), all, DEFAULT_WINDOW_BYTES, &self.sender, TreeEvent::Data)
-                    .await?;
+                send_file(
+                    &self.source,
+                    cid,
+                    Some(bytes),
+                    all,
+                    DEFAULT_WINDOW_BYTES,
+                    &self.sender,
+                    TreeEvent::Data,
+                )
+                .await?;
             }
             UnixFsNode::Directory(entries) => {
                 self.send(TreeEvent::Dir { path }).await?;
@@ -139,6 +192,10 @@ impl TreeSender {
 
 /// A node's mode and time. An invalid node has none here; reading it reports the error.
 pub(super) fn attributes(cid: &Cid, bytes: &Bytes) -> Attributes {
-    let data = (Codec::from(cid.codec()) == Codec::DagPb).then(|| pb::data(bytes).ok().flatten()).flatten();
-    data.and_then(|data| UnixFs::decode(&data).ok()).map(|node| node.attributes()).unwrap_or_default()
+    let data = (Codec::from(cid.codec()) == Codec::DagPb)
+        .then(|| pb::data(bytes).ok().flatten())
+        .flatten();
+    data.and_then(|data| UnixFs::decode(&data).ok())
+        .map(|node| node.attributes())
+        .unwrap_or_default()
 }

@@ -101,14 +101,24 @@ impl Content {
             let mut all = (roots.len() > 1).then(CidSet::default);
             let mut reported = time::now();
             for root in roots {
-                let source = content.source(root).reading().with_prefetch(root, Follow::Links);
-                stats.roots.push(DagStat { cid: root, bytes: 0, blocks: 0 });
+                let source = content
+                    .source(root)
+                    .reading()
+                    .with_prefetch(root, Follow::Links);
+                stats.roots.push(DagStat {
+                    cid: root,
+                    bytes: 0,
+                    blocks: 0,
+                });
 
                 let mut walk = LinkWalk::new(Repeats::SkipQueued);
                 walk.add_root(root, ());
                 let mut running = FuturesUnordered::new();
                 let visit = |cid, ()| measure(&source, cid);
-                while let Some(measured) = walk.next_finished(&mut running, CONCURRENT_FETCHES, visit).await {
+                while let Some(measured) = walk
+                    .next_finished(&mut running, CONCURRENT_FETCHES, visit)
+                    .await
+                {
                     let (cid, bytes, links) = measured?;
                     if let Some(root) = stats.roots.last_mut() {
                         root.bytes += bytes;
@@ -121,7 +131,10 @@ impl Content {
                     walk.follow(&links)?;
                     if reported.elapsed() >= REPORT_EVERY {
                         reported = time::now();
-                        sender.send(Ok(stats.interim())).await.map_err(stream_closed)?;
+                        sender
+                            .send(Ok(stats.interim()))
+                            .await
+                            .map_err(stream_closed)?;
                     }
                 }
             }
@@ -159,7 +172,10 @@ impl DagStats {
     /// A progress report. Repeating all roots in each would take quadratic time.
     fn interim(&self) -> DagStats {
         let first = self.roots.len().saturating_sub(MAX_INTERIM_ROOTS);
-        DagStats { roots: self.roots[first..].to_vec(), ..*self }
+        DagStats {
+            roots: self.roots[first..].to_vec(),
+            ..*self
+        }
     }
 }
 
@@ -175,7 +191,10 @@ pub struct DagStat {
 }
 
 fn no_entry(cid: &Cid, name: &str) -> DagError {
-    DagError::NoEntry { cid: Box::new(*cid), name: name.to_owned() }
+    DagError::NoEntry {
+        cid: Box::new(*cid),
+        name: name.to_owned(),
+    }
 }
 
 /// Resolves a path that must end at a block.
@@ -184,8 +203,15 @@ pub(super) async fn resolve(source: &BlockSource, path: &DagPath) -> Result<Cid,
     if rest.is_empty() {
         return Ok(cid);
     }
-    let reason = format!("it leads into the middle of {cid}, to /{}; 'dag get' reads that", rest.join("/"));
-    Err(DagError::BadPath { path: path.to_string(), reason }.into())
+    let reason = format!(
+        "it leads into the middle of {cid}, to /{}; 'dag get' reads that",
+        rest.join("/")
+    );
+    Err(DagError::BadPath {
+        path: path.to_string(),
+        reason,
+    }
+    .into())
 }
 
 async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved, ContentError> {
@@ -196,10 +222,14 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
     'blocks: while let Some(name) = left.first() {
         match Codec::from(cid.codec()) {
             Codec::DagPb => {
-                cid = entry_or_link(source, &cid, name).await?.ok_or_else(|| no_entry(&cid, name))?;
+                cid = entry_or_link(source, &cid, name)
+                    .await?
+                    .ok_or_else(|| no_entry(&cid, name))?;
                 left = &left[1..];
             }
-            codec if codec == Codec::Raw || !codec::names::is_known(codec) => return Err(no_entry(&cid, name).into()),
+            codec if codec == Codec::Raw || !codec::names::is_known(codec) => {
+                return Err(no_entry(&cid, name).into());
+            }
             codec => {
                 let value = codec::decode(codec, &source.get(&cid).await?)?;
                 let (mut at, mut steps) = (&value, left);
@@ -211,19 +241,37 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
                         continue 'blocks;
                     }
                 }
-                return Ok(Resolved { cid, rest: left.to_vec() });
+                return Ok(Resolved {
+                    cid,
+                    rest: left.to_vec(),
+                });
             }
         }
     }
-    Ok(Resolved { cid, rest: Vec::new() })
+    Ok(Resolved {
+        cid,
+        rest: Vec::new(),
+    })
 }
 
 /// The target of a name in a DAG-PB node: a directory entry or, without UnixFS data, a link.
-async fn entry_or_link(source: &BlockSource, cid: &Cid, name: &str) -> Result<Option<Cid>, ContentError> {
+async fn entry_or_link(
+    source: &BlockSource,
+    cid: &Cid,
+    name: &str,
+) -> Result<Option<Cid>, ContentError> {
     let bytes = source.get(cid).await?;
     let node = PbNode::decode_shared(&bytes)?;
-    if node.data.as_ref().is_some_and(|data| UnixFs::decode(data).is_ok()) {
+    if node
+        .data
+        .as_ref()
+        .is_some_and(|data| UnixFs::decode(data).is_ok())
+    {
         return find(source, cid, name.as_bytes()).await;
     }
-    Ok(node.links.into_iter().find(|link| link.name == name.as_bytes()).map(|link| link.cid))
+    Ok(node
+        .links
+        .into_iter()
+        .find(|link| link.name == name.as_bytes())
+        .map(|link| link.cid))
 }

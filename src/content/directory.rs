@@ -13,12 +13,23 @@ use crate::{
 
 impl Content {
     /// The entries of a directory, sorted by name; at most a million.
-    pub(crate) async fn directory_links(&self, directory: Cid) -> Result<Vec<DirEntry>, ContentError> {
+    pub(crate) async fn directory_links(
+        &self,
+        directory: Cid,
+    ) -> Result<Vec<DirEntry>, ContentError> {
         let source = self.source(directory).reading();
-        let mut entries: Vec<DirEntry> = list(&source, directory).take(MAX_ENTRIES + 1).try_collect().await?;
+        let mut entries: Vec<DirEntry> = list(&source, directory)
+            .take(MAX_ENTRIES + 1)
+            .try_collect()
+            .await?;
         if entries.len() > MAX_ENTRIES {
             let (count, limit) = (entries.len() as u64, MAX_ENTRIES as u64);
-            return Err(DagError::TooLarge { what: "entries of a directory to list at once", count, limit }.into());
+            return Err(DagError::TooLarge {
+                what: "entries of a directory to list at once",
+                count,
+                limit,
+            }
+            .into());
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
@@ -31,11 +42,15 @@ impl Content {
         params: &ImportParams,
     ) -> Result<(Cid, u64), ContentError> {
         let (mut plain, mut blocks) = (DirBuilder::new(), Vec::new());
-        entries.iter().try_for_each(|entry| plain.add(&entry.name[..], entry.cid, entry.tsize))?;
+        entries
+            .iter()
+            .try_for_each(|entry| plain.add(&entry.name[..], entry.cid, entry.tsize))?;
         let root = match plain.build(params) {
             Err(DagError::WouldShard { .. }) => {
                 let mut sharded = HamtBuilder::new();
-                entries.iter().try_for_each(|entry| sharded.add(&entry.name[..], entry.cid, entry.tsize))?;
+                entries
+                    .iter()
+                    .try_for_each(|entry| sharded.add(&entry.name[..], entry.cid, entry.tsize))?;
                 sharded.build(params, &mut |shard| {
                     blocks.push(shard);
                     Ok(())

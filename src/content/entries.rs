@@ -45,7 +45,14 @@ pub(crate) struct TreeEntry {
 
 impl TreeEntry {
     fn unread(name: Vec<u8>, cid: Cid, size: u64) -> Self {
-        TreeEntry { name, cid, kind: EntryKind::Unknown, size, target: Vec::new(), attributes: Attributes::default() }
+        TreeEntry {
+            name,
+            cid,
+            kind: EntryKind::Unknown,
+            size,
+            target: Vec::new(),
+            attributes: Attributes::default(),
+        }
     }
 
     async fn read(source: &BlockSource, name: Vec<u8>, cid: Cid) -> Result<Self, ContentError> {
@@ -53,10 +60,19 @@ impl TreeEntry {
         let (kind, size, target) = match UnixFsNode::decode(&cid, &bytes) {
             Ok(UnixFsNode::File(file)) => (EntryKind::File, file.size, Vec::new()),
             Ok(UnixFsNode::Symlink(target)) => (EntryKind::Symlink, target.len() as u64, target),
-            Ok(UnixFsNode::Directory(_)) | Err(DagError::Sharded { .. }) => (EntryKind::Directory, 0, Vec::new()),
+            Ok(UnixFsNode::Directory(_)) | Err(DagError::Sharded { .. }) => {
+                (EntryKind::Directory, 0, Vec::new())
+            }
             Err(error) => return Err(error.into()),
         };
-        Ok(TreeEntry { name, cid, kind, size, target, attributes: attributes(&cid, &bytes) })
+        Ok(TreeEntry {
+            name,
+            cid,
+            kind,
+            size,
+            target,
+            attributes: attributes(&cid, &bytes),
+        })
     }
 }
 
@@ -79,14 +95,19 @@ impl Content {
                     let reads = list(source, at).map_ok(move |link| read(link.name, link.cid));
                     reads.try_buffered(CONCURRENT_FETCHES).boxed()
                 }
-                Selection::Links => list(source, at).map_ok(|link| TreeEntry::unread(link.name, link.cid, 0)).boxed(),
+                Selection::Links => list(source, at)
+                    .map_ok(|link| TreeEntry::unread(link.name, link.cid, 0))
+                    .boxed(),
                 Selection::Name(name) => {
-                    let Some(cid) = find(source, &at, &name).await? else { return Ok(()) };
+                    let Some(cid) = find(source, &at, &name).await? else {
+                        return Ok(());
+                    };
                     stream::once(read(name, cid)).boxed()
                 }
-                Selection::Cids(cids) => {
-                    stream::iter(cids).map(move |cid| read(Vec::new(), cid)).buffered(CONCURRENT_FETCHES).boxed()
-                }
+                Selection::Cids(cids) => stream::iter(cids)
+                    .map(move |cid| read(Vec::new(), cid))
+                    .buffered(CONCURRENT_FETCHES)
+                    .boxed(),
                 Selection::Chunks => return send_chunks(source, at, &sender).await,
             };
 
@@ -99,7 +120,11 @@ impl Content {
 }
 
 /// A child that is small enough to be a chunk counts as one, since only its block could tell.
-async fn send_chunks(source: &BlockSource, root: Cid, sender: &Sender<TreeEntry>) -> Result<(), ContentError> {
+async fn send_chunks(
+    source: &BlockSource,
+    root: Cid,
+    sender: &Sender<TreeEntry>,
+) -> Result<(), ContentError> {
     let mut walk = LinkWalk::new(Repeats::Visit);
     walk.add_root(root, u64::MAX);
 
@@ -107,10 +132,21 @@ async fn send_chunks(source: &BlockSource, root: Cid, sender: &Sender<TreeEntry>
         if size > MAX_CHUNK_BYTES as u64 {
             let file = match UnixFsNode::decode(&cid, &source.get(&cid).await?)? {
                 UnixFsNode::File(file) => file,
-                other => return Err(DagError::NotAFile { cid: Box::new(cid), found: other.kind() }.into()),
+                other => {
+                    return Err(DagError::NotAFile {
+                        cid: Box::new(cid),
+                        found: other.kind(),
+                    }
+                    .into());
+                }
             };
             if cid != root && file.size != size {
-                return Err(DagError::SizeMismatch { cid: Box::new(cid), declared: size, actual: file.size }.into());
+                return Err(DagError::SizeMismatch {
+                    cid: Box::new(cid),
+                    declared: size,
+                    actual: file.size,
+                }
+                .into());
             }
 
             size = file.data.len() as u64;
@@ -118,7 +154,10 @@ async fn send_chunks(source: &BlockSource, root: Cid, sender: &Sender<TreeEntry>
         }
 
         if size > 0 {
-            sender.send(Ok(TreeEntry::unread(Vec::new(), cid, size))).await.map_err(stream_closed)?;
+            sender
+                .send(Ok(TreeEntry::unread(Vec::new(), cid, size)))
+                .await
+                .map_err(stream_closed)?;
         }
     }
     Ok(())

@@ -1,7 +1,10 @@
 //! External sort of directory entries by the hash of their name, the order in which HAMT shards are built. Entries are
 //! packed in memory and spill to an unnamed temporary file, so that memory does not grow with the directory.
 
-use std::{cmp::Ordering, collections::BinaryHeap, fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
+use std::{
+    cmp::Ordering, collections::BinaryHeap, fs::File, io, os::unix::fs::FileExt, path::Path,
+    sync::Arc,
+};
 
 use crate::{
     base::Cid,
@@ -24,7 +27,10 @@ pub(super) struct SpillFile {
 
 impl SpillFile {
     pub(super) fn new(dir: &Path) -> io::Result<Self> {
-        Ok(SpillFile { file: Arc::new(tempfile::tempfile_in(dir)?), end: 0 })
+        Ok(SpillFile {
+            file: Arc::new(tempfile::tempfile_in(dir)?),
+            end: 0,
+        })
     }
 }
 
@@ -43,10 +49,12 @@ impl EntrySorter {
         let start = self.records.len();
         self.payload += (cid.encoded_len() + name.len()) as u64;
         self.starts.push(start as u32);
-        self.records.extend_from_slice(&hash_name(name).to_be_bytes());
+        self.records
+            .extend_from_slice(&hash_name(name).to_be_bytes());
         self.records.extend_from_slice(&tsize.to_le_bytes());
         self.records.push(cid.encoded_len() as u8);
-        self.records.extend_from_slice(&(name.len() as u16).to_le_bytes());
+        self.records
+            .extend_from_slice(&(name.len() as u16).to_le_bytes());
         // Writing to memory cannot fail.
         let _ = cid.write_bytes(&mut self.records);
         self.records.extend_from_slice(name);
@@ -97,7 +105,10 @@ impl EntrySorter {
     /// All entries, sorted by hash, then by name.
     pub(super) fn sorted(mut self, from: Option<&SpillFile>) -> io::Result<SortedEntries> {
         self.sort();
-        let mut sources = vec![Run::Memory { records: self.records, starts: self.starts.into_iter() }];
+        let mut sources = vec![Run::Memory {
+            records: self.records,
+            starts: self.starts.into_iter(),
+        }];
         if let Some(spill) = from {
             let runs = self.runs.into_iter();
             sources.extend(runs.map(|(at, end)| Run::File {
@@ -108,7 +119,10 @@ impl EntrySorter {
                 seen: 0,
             }));
         }
-        let mut sorted = SortedEntries { sources, heads: BinaryHeap::new() };
+        let mut sorted = SortedEntries {
+            sources,
+            heads: BinaryHeap::new(),
+        };
         for source in 0..sorted.sources.len() {
             sorted.refill(source)?;
         }
@@ -128,9 +142,15 @@ impl<'a> Record<'a> {
     fn at(bytes: &'a [u8], start: usize) -> Option<Self> {
         let rest = bytes.get(start..)?;
         let cid_len = usize::from(*rest.get(16)?);
-        let name_len = usize::from(u16::from_le_bytes(rest.get(17..HEADER_BYTES)?.try_into().ok()?));
+        let name_len = usize::from(u16::from_le_bytes(
+            rest.get(17..HEADER_BYTES)?.try_into().ok()?,
+        ));
         let (name_at, end) = (HEADER_BYTES + cid_len, HEADER_BYTES + cid_len + name_len);
-        Some(Record { bytes: rest.get(..end)?, cid: &rest[HEADER_BYTES..name_at], name: &rest[name_at..end] })
+        Some(Record {
+            bytes: rest.get(..end)?,
+            cid: &rest[HEADER_BYTES..name_at],
+            name: &rest[name_at..end],
+        })
     }
 
     fn key(&self) -> (&'a [u8], &'a [u8]) {
@@ -143,22 +163,48 @@ impl<'a> Record<'a> {
 }
 
 enum Run {
-    Memory { records: Vec<u8>, starts: std::vec::IntoIter<u32> },
-    File { file: Arc<File>, at: u64, end: u64, buffer: Vec<u8>, seen: usize },
+    Memory {
+        records: Vec<u8>,
+        starts: std::vec::IntoIter<u32>,
+    },
+    File {
+        file: Arc<File>,
+        at: u64,
+        end: u64,
+        buffer: Vec<u8>,
+        seen: usize,
+    },
 }
 
 impl Run {
     fn next(&mut self) -> io::Result<Option<HeapItem>> {
         let head = |record: Record<'_>| {
-            let cid = Cid::try_from(record.cid).map_err(|e| io::Error::other(format!("the spill file: {e}")))?;
+            let cid = Cid::try_from(record.cid)
+                .map_err(|e| io::Error::other(format!("the spill file: {e}")))?;
             let hash = record.bytes[..8].try_into().map_or(0, u64::from_be_bytes);
-            Ok(HeapItem { hash, entry: DirEntry { name: record.name.to_vec(), cid, tsize: record.tsize() }, source: 0 })
+            Ok(HeapItem {
+                hash,
+                entry: DirEntry {
+                    name: record.name.to_vec(),
+                    cid,
+                    tsize: record.tsize(),
+                },
+                source: 0,
+            })
         };
         match self {
-            Run::Memory { records, starts } => {
-                starts.next().and_then(|start| Record::at(records, start as usize)).map(head).transpose()
-            }
-            Run::File { file, at, end, buffer, seen } => {
+            Run::Memory { records, starts } => starts
+                .next()
+                .and_then(|start| Record::at(records, start as usize))
+                .map(head)
+                .transpose(),
+            Run::File {
+                file,
+                at,
+                end,
+                buffer,
+                seen,
+            } => {
                 if Record::at(buffer, *seen).is_none() && *at < *end {
                     buffer.drain(..*seen);
                     *seen = 0;

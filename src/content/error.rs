@@ -14,7 +14,9 @@ use crate::{
 #[non_exhaustive]
 pub enum ContentError {
     /// The block is not stored, and the network is off.
-    #[error("{cid} was not found locally; to ask the network, run 'ipfs-kit daemon' and leave out --offline")]
+    #[error(
+        "{cid} was not found locally; to ask the network, run 'ipfs-kit daemon' and leave out --offline"
+    )]
     NotFoundOffline {
         /// The missing CID.
         cid: Box<Cid>,
@@ -148,15 +150,24 @@ pub enum ContentError {
 impl ContentError {
     /// Whether the store or its disk is full, or fails to store what is fetched.
     pub(crate) fn is_full(&self) -> bool {
-        matches!(self, Self::NotStored { .. } | Self::Store(StoreError::Full { .. } | StoreError::Limit { .. }))
+        matches!(
+            self,
+            Self::NotStored { .. }
+                | Self::Store(StoreError::Full { .. } | StoreError::Limit { .. })
+        )
     }
 
     pub(crate) fn io(path: impl Into<PathBuf>, source: impl Into<io::Error>) -> Self {
-        ContentError::Io { path: path.into(), source: source.into() }
+        ContentError::Io {
+            path: path.into(),
+            source: source.into(),
+        }
     }
 
     pub(crate) fn joined(error: tokio::task::JoinError) -> Self {
-        ContentError::Internal { what: error.to_string() }
+        ContentError::Internal {
+            what: error.to_string(),
+        }
     }
 }
 

@@ -36,7 +36,11 @@ impl Content {
 
         if Codec::from(root.codec()) != Codec::DagPb {
             let links = source.links(&root).await?;
-            for link in links.iter().filter(|link| Codec::from(link.codec()) == Codec::DagPb).take(MAX_UNSIZED_LINKS) {
+            for link in links
+                .iter()
+                .filter(|link| Codec::from(link.codec()) == Codec::DagPb)
+                .take(MAX_UNSIZED_LINKS)
+            {
                 total = total.saturating_add(declared_by(&source, link).await?);
             }
         }
@@ -68,7 +72,9 @@ impl Content {
         let mut samples = vec![0, count / 2, count.saturating_sub(1)];
         samples.dedup();
         for at in samples {
-            let Some(&(cid, declared)) = estimate.trusted.get(at) else { break };
+            let Some(&(cid, declared)) = estimate.trusted.get(at) else {
+                break;
+            };
             if estimate.walk(cid, declared, 0).await? < declared - declared / 16 {
                 return Ok(None);
             }
@@ -124,7 +130,11 @@ impl Estimate {
 
 async fn declared_by(source: &BlockSource, cid: &Cid) -> Result<u64, ContentError> {
     let own = source.claim(cid).await?;
-    Ok(sized_links(source, cid).await?.into_iter().map(|(_, size)| size).fold(own, u64::saturating_add))
+    Ok(sized_links(source, cid)
+        .await?
+        .into_iter()
+        .map(|(_, size)| size)
+        .fold(own, u64::saturating_add))
 }
 
 /// The links of a block with their declared sizes, or 0.
@@ -135,5 +145,9 @@ async fn sized_links(source: &BlockSource, cid: &Cid) -> Result<Vec<(Cid, u64)>,
     }
 
     let node = PbNode::decode_shared(&source.get(cid).await?)?;
-    Ok(node.links.into_iter().map(|link| (link.cid, link.tsize)).collect())
+    Ok(node
+        .links
+        .into_iter()
+        .map(|link| (link.cid, link.tsize))
+        .collect())
 }

@@ -52,7 +52,11 @@ pub async fn extract(
     out: &Path,
     name: PathBuf,
 ) -> Result<Written, ContentError> {
-    write_all(events.map_ok(|event| vec![event]), TreeWriter::new(out.to_owned(), name)).await
+    write_all(
+        events.map_ok(|event| vec![event]),
+        TreeWriter::new(out.to_owned(), name),
+    )
+    .await
 }
 
 /// Writes a tar stream as [`extract`] does; the archive may be untrusted.
@@ -71,10 +75,15 @@ pub(crate) async fn extract_tar_observed(
     observer: Option<FileObserver>,
 ) -> Result<Written, ContentError> {
     let mut tar = TarReader::new();
-    let parts = pieces.map(Some).chain(stream::iter([None])).map(move |piece| {
-        let Some(piece) = piece else { return tar.check_end().map(|()| Vec::new()) };
-        tar.events_of(piece.map_err(ContentError::Input)?)
-    });
+    let parts = pieces
+        .map(Some)
+        .chain(stream::iter([None]))
+        .map(move |piece| {
+            let Some(piece) = piece else {
+                return tar.check_end().map(|()| Vec::new());
+            };
+            tar.events_of(piece.map_err(ContentError::Input)?)
+        });
 
     let mut writer = TreeWriter::new(out.to_owned(), name);
     writer.observer = observer;
@@ -92,8 +101,12 @@ async fn write_all(
         let mut waiting = Vec::with_capacity(QUEUE);
         while receiver.blocking_recv_many(&mut waiting, QUEUE) > 0 {
             for part in waiting.drain(..) {
-                let Some(events) = part else { return writer.finish() };
-                events.into_iter().try_for_each(|event| writer.write(event))?;
+                let Some(events) = part else {
+                    return writer.finish();
+                };
+                events
+                    .into_iter()
+                    .try_for_each(|event| writer.write(event))?;
             }
         }
         // The sender was dropped early: dropping the writer removes incomplete files.
@@ -162,7 +175,9 @@ struct TreeWriter {
     observer: Option<FileObserver>,
 }
 
-const DIR: OFlags = OFlags::DIRECTORY.union(OFlags::RDONLY).union(OFlags::CLOEXEC);
+const DIR: OFlags = OFlags::DIRECTORY
+    .union(OFlags::RDONLY)
+    .union(OFlags::CLOEXEC);
 
 impl TreeWriter {
     fn new(out: PathBuf, name: PathBuf) -> Self {
@@ -190,7 +205,9 @@ impl TreeWriter {
             _ => self.out.clone(),
         };
         let below = if self.base.is_some() { path } else { &[] };
-        below.iter().fold(root, |shown, name| shown.join(&*String::from_utf8_lossy(name)))
+        below.iter().fold(root, |shown, name| {
+            shown.join(&*String::from_utf8_lossy(name))
+        })
     }
 
     fn fail(&self, path: &[Vec<u8>]) -> impl Fn(Errno) -> ContentError + '_ {
@@ -210,18 +227,27 @@ impl TreeWriter {
         self.close_file()?;
         let first = !std::mem::replace(&mut self.started, true);
         let path = match &event {
-            TreeEvent::Dir { path } | TreeEvent::File { path, .. } | TreeEvent::Symlink { path, .. } => path,
+            TreeEvent::Dir { path }
+            | TreeEvent::File { path, .. }
+            | TreeEvent::Symlink { path, .. } => path,
             TreeEvent::Attributes(_) | TreeEvent::Data(_) => return Ok(()),
         };
         if path.len() > MAX_DEPTH {
             let (count, limit) = (path.len() as u64, MAX_DEPTH as u64);
-            return Err(DagError::TooLarge { what: "levels of folders", count, limit }.into());
+            return Err(DagError::TooLarge {
+                what: "levels of folders",
+                count,
+                limit,
+            }
+            .into());
         }
         path.iter().try_for_each(|name| check_name(name))?;
         self.leave(Some(path))?;
         if path.is_empty() {
             return match event {
-                _ if !first => Err(ContentError::Tar { reason: "it has two roots".into() }),
+                _ if !first => Err(ContentError::Tar {
+                    reason: "it has two roots".into(),
+                }),
                 TreeEvent::Dir { path } => {
                     self.root_dir()?;
                     self.enter(path);
@@ -242,11 +268,25 @@ impl TreeWriter {
             }
             TreeEvent::File { path, size } => {
                 let dir = self.dir(&path[..path.len() - 1], false)?;
-                self.leaf(dir, path, TreeEvent::File { path: Vec::new(), size })
+                self.leaf(
+                    dir,
+                    path,
+                    TreeEvent::File {
+                        path: Vec::new(),
+                        size,
+                    },
+                )
             }
             TreeEvent::Symlink { path, target } => {
                 let dir = self.dir(&path[..path.len() - 1], false)?;
-                self.leaf(dir, path, TreeEvent::Symlink { path: Vec::new(), target })
+                self.leaf(
+                    dir,
+                    path,
+                    TreeEvent::Symlink {
+                        path: Vec::new(),
+                        target,
+                    },
+                )
             }
             TreeEvent::Attributes(_) | TreeEvent::Data(_) => Ok(()),
         }
@@ -262,10 +302,9 @@ impl TreeWriter {
 
     /// Sets the modes and times of folders that do not contain the next item; without one, of all.
     fn leave(&mut self, next: Option<&[Vec<u8>]>) -> Result<(), ContentError> {
-        while let Some((path, attributes)) = self
-            .open_folders
-            .pop_if(|(path, _)| next.is_none_or(|next| next.len() <= path.len() || !next.starts_with(path)))
-        {
+        while let Some((path, attributes)) = self.open_folders.pop_if(|(path, _)| {
+            next.is_none_or(|next| next.len() <= path.len() || !next.starts_with(path))
+        }) {
             let dir = self.dir(&path, false)?;
             set_attributes(&*dir, &attributes).map_err(self.fail(&path))?;
         }
@@ -289,14 +328,22 @@ impl TreeWriter {
                 let (parent, name) = (self.parent()?, name.as_bytes().to_vec());
                 let temp = temporary_name();
                 rfs::mkdirat(&parent, temp.as_str(), Mode::from_raw_mode(0o777)).map_err(fail)?;
-                let base = rfs::openat(&parent, temp.as_str(), DIR.union(OFlags::NOFOLLOW), Mode::empty());
+                let base = rfs::openat(
+                    &parent,
+                    temp.as_str(),
+                    DIR.union(OFlags::NOFOLLOW),
+                    Mode::empty(),
+                );
                 self.new_root = Some(NewRoot { parent, temp, name });
                 base.map_err(fail)?
             }
             None => match rfs::open(&self.out, DIR, Mode::empty()) {
                 Ok(base) => base,
                 Err(Errno::NOTDIR) => {
-                    return Err(ContentError::Exists { path: self.out.clone(), found: "not a folder" });
+                    return Err(ContentError::Exists {
+                        path: self.out.clone(),
+                        found: "not a folder",
+                    });
                 }
                 Err(error) => return Err(fail(error)),
             },
@@ -309,11 +356,18 @@ impl TreeWriter {
     /// The folder and name for a root that is not a directory.
     fn root_file(&self) -> Result<(Arc<OwnedFd>, Vec<u8>), ContentError> {
         let inside = self.out.is_dir();
-        let name = if inside { Some(self.name.as_os_str()) } else { self.out.file_name() };
-        let name = name.map(|name| name.as_bytes().to_vec()).unwrap_or_default();
+        let name = if inside {
+            Some(self.name.as_os_str())
+        } else {
+            self.out.file_name()
+        };
+        let name = name
+            .map(|name| name.as_bytes().to_vec())
+            .unwrap_or_default();
         check_name(&name)?;
         let dir = match inside {
-            true => rfs::open(&self.out, DIR, Mode::empty()).map_err(|e| ContentError::io(&self.out, e))?,
+            true => rfs::open(&self.out, DIR, Mode::empty())
+                .map_err(|e| ContentError::io(&self.out, e))?,
             false => self.parent()?,
         };
         Ok((Arc::new(dir), name))
@@ -322,7 +376,9 @@ impl TreeWriter {
     /// Opens the folder at a path below the output; `make` creates it, but not its parents.
     fn dir(&mut self, path: &[Vec<u8>], make: bool) -> Result<Arc<OwnedFd>, ContentError> {
         let Some(base) = &self.base else {
-            return Err(ContentError::Tar { reason: "an item is in a root that is no folder".into() });
+            return Err(ContentError::Tar {
+                reason: "an item is in a root that is no folder".into(),
+            });
         };
         if let Some((last, dir)) = &self.last
             && last == path
@@ -338,15 +394,24 @@ impl TreeWriter {
                     Err(error) => return Err(self.fail(here)(error)),
                 }
             }
-            at = match rfs::openat(&at, name.as_slice(), DIR.union(OFlags::NOFOLLOW), Mode::empty()) {
+            at = match rfs::openat(
+                &at,
+                name.as_slice(),
+                DIR.union(OFlags::NOFOLLOW),
+                Mode::empty(),
+            ) {
                 Ok(dir) => Arc::new(dir),
                 Err(Errno::LOOP | Errno::NOTDIR) => {
                     let path = self.shown(here);
                     return Err(match kind_at(&at, name) {
-                        Some(FileType::Symlink) => {
-                            ContentError::Unsafe { path, reason: "a symbolic link is in the way" }
-                        }
-                        _ => ContentError::Exists { path, found: "not a folder" },
+                        Some(FileType::Symlink) => ContentError::Unsafe {
+                            path,
+                            reason: "a symbolic link is in the way",
+                        },
+                        _ => ContentError::Exists {
+                            path,
+                            found: "not a folder",
+                        },
                     });
                 }
                 Err(error) => return Err(self.fail(here)(error)),
@@ -356,7 +421,12 @@ impl TreeWriter {
         Ok(at)
     }
 
-    fn leaf(&mut self, dir: Arc<OwnedFd>, path: Vec<Vec<u8>>, event: TreeEvent) -> Result<(), ContentError> {
+    fn leaf(
+        &mut self,
+        dir: Arc<OwnedFd>,
+        path: Vec<Vec<u8>>,
+        event: TreeEvent,
+    ) -> Result<(), ContentError> {
         let name = path.last().map(Vec::as_slice).unwrap_or_default();
         let attributes = std::mem::take(&mut self.attributes);
         match event {
@@ -366,10 +436,14 @@ impl TreeWriter {
                     Ok(()) => {}
                     Err(Errno::EXIST) => {
                         if kind_at(&dir, name) != Some(FileType::Symlink) {
-                            return Err(ContentError::Exists { path: self.shown(&path), found: "not a symbolic link" });
+                            return Err(ContentError::Exists {
+                                path: self.shown(&path),
+                                found: "not a symbolic link",
+                            });
                         }
                         let temp = temporary_name();
-                        rfs::symlinkat(target.as_slice(), &dir, temp.as_str()).map_err(self.fail(&path))?;
+                        rfs::symlinkat(target.as_slice(), &dir, temp.as_str())
+                            .map_err(self.fail(&path))?;
                         if let Err(error) = rfs::renameat(&dir, temp.as_str(), &dir, name) {
                             let _ = rfs::unlinkat(&dir, temp.as_str(), AtFlags::empty());
                             return Err(self.fail(&path)(error));
@@ -378,7 +452,8 @@ impl TreeWriter {
                     Err(error) => return Err(self.fail(&path)(error)),
                 }
                 if let Some(mtime) = attributes.mtime {
-                    let set = rfs::utimensat(&dir, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW);
+                    let set =
+                        rfs::utimensat(&dir, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW);
                     set.map_err(self.fail(&path))?;
                 }
                 self.done.symlinks += 1;
@@ -392,12 +467,19 @@ impl TreeWriter {
                         Some(temporary_name())
                     }
                 };
-                let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+                let flags = OFlags::CREATE
+                    | OFlags::EXCL
+                    | OFlags::WRONLY
+                    | OFlags::NOFOLLOW
+                    | OFlags::CLOEXEC;
                 let called = temp.as_ref().map_or(name, |temp| temp.as_bytes());
                 let file = match rfs::openat(&dir, called, flags, Mode::from_raw_mode(0o666)) {
                     Ok(file) => File::from(file),
                     Err(Errno::EXIST) => {
-                        return Err(ContentError::Exists { path: self.shown(&path), found: "something of this name" });
+                        return Err(ContentError::Exists {
+                            path: self.shown(&path),
+                            found: "something of this name",
+                        });
                     }
                     Err(error) => return Err(self.fail(&path)(error)),
                 };
@@ -419,7 +501,9 @@ impl TreeWriter {
     }
 
     fn data(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
-        let stray = || ContentError::Tar { reason: "data that belongs to no file".into() };
+        let stray = || ContentError::Tar {
+            reason: "data that belongs to no file".into(),
+        };
         let open = self.open.as_mut().ok_or_else(stray)?;
 
         // Not for a file that replaces another: ext4 flushes that at its rename only if it has no space yet.
@@ -429,26 +513,35 @@ impl TreeWriter {
             platform::allocate_ahead(&open.file, offset, open.allocated - offset);
         }
 
-        open.left = open.left.checked_sub(bytes.len() as u64).ok_or_else(stray)?;
+        open.left = open
+            .left
+            .checked_sub(bytes.len() as u64)
+            .ok_or_else(stray)?;
         if let Err(error) = open.file.write_all(bytes) {
             let path = open.path.clone();
             return Err(ContentError::io(self.shown(&path), error));
         }
-        open.download.wrote(&open.file, open.size - open.left, bytes.len() as u64);
+        open.download
+            .wrote(&open.file, open.size - open.left, bytes.len() as u64);
         self.done.bytes += bytes.len() as u64;
         Ok(())
     }
 
     fn close_file(&mut self) -> Result<(), ContentError> {
-        let Some(open) = &self.open else { return Ok(()) };
+        let Some(open) = &self.open else {
+            return Ok(());
+        };
         if open.left > 0 {
-            return Err(ContentError::Tar { reason: format!("{} bytes of a file are missing", open.left) });
+            return Err(ContentError::Tar {
+                reason: format!("{} bytes of a file are missing", open.left),
+            });
         }
         set_attributes(&open.file, &open.attributes).map_err(self.fail(&open.path))?;
         if let Some(temp) = &open.temp {
             let name = open.path.last().map(Vec::as_slice).unwrap_or_default();
             self.check_replaceable(&open.dir, &open.path)?;
-            rfs::renameat(&open.dir, temp.as_str(), &open.dir, name).map_err(self.fail(&open.path))?;
+            rfs::renameat(&open.dir, temp.as_str(), &open.dir, name)
+                .map_err(self.fail(&open.path))?;
         }
         if let Some(observer) = &mut self.observer
             && let Ok(metadata) = open.file.metadata()
@@ -463,11 +556,19 @@ impl TreeWriter {
     fn finish(&mut self) -> Result<Written, ContentError> {
         self.close_file()?;
         if !self.started {
-            return Err(ContentError::Tar { reason: "it is empty".into() });
+            return Err(ContentError::Tar {
+                reason: "it is empty".into(),
+            });
         }
         self.leave(None)?;
         if let Some(NewRoot { parent, temp, name }) = &self.new_root {
-            let moved = rfs::renameat_with(parent, temp.as_str(), parent, name.as_slice(), RenameFlags::NOREPLACE);
+            let moved = rfs::renameat_with(
+                parent,
+                temp.as_str(),
+                parent,
+                name.as_slice(),
+                RenameFlags::NOREPLACE,
+            );
             let moved = match moved {
                 // A file system without `RENAME_NOREPLACE`: this may replace an empty folder created meanwhile.
                 Err(Errno::INVAL | Errno::NOSYS) if kind_at(parent, name).is_none() => {
@@ -479,7 +580,10 @@ impl TreeWriter {
                 Ok(()) => self.new_root = None,
                 Err(Errno::EXIST | Errno::INVAL | Errno::NOSYS) => {
                     let found = "something that was not there when this began";
-                    return Err(ContentError::Exists { path: self.out.clone(), found });
+                    return Err(ContentError::Exists {
+                        path: self.out.clone(),
+                        found,
+                    });
                 }
                 Err(error) => return Err(ContentError::io(&self.out, error)),
             }
@@ -495,17 +599,31 @@ impl TreeWriter {
             None | Some(FileType::RegularFile) => Ok(()),
             Some(FileType::Symlink) => {
                 let reason = "a symbolic link has this name; remove it first";
-                Err(ContentError::Unsafe { path: shown(), reason })
+                Err(ContentError::Unsafe {
+                    path: shown(),
+                    reason,
+                })
             }
-            Some(FileType::Directory) => Err(ContentError::Exists { path: shown(), found: "a folder" }),
-            Some(_) => Err(ContentError::Exists { path: shown(), found: "a device or socket" }),
+            Some(FileType::Directory) => Err(ContentError::Exists {
+                path: shown(),
+                found: "a folder",
+            }),
+            Some(_) => Err(ContentError::Exists {
+                path: shown(),
+                found: "a device or socket",
+            }),
         }
     }
 }
 
 impl Drop for TreeWriter {
     fn drop(&mut self) {
-        if let Some(OpenFile { dir, temp: Some(temp), .. }) = &self.open {
+        if let Some(OpenFile {
+            dir,
+            temp: Some(temp),
+            ..
+        }) = &self.open
+        {
             let _ = rfs::unlinkat(dir, temp.as_str(), AtFlags::empty());
         }
         if let Some(NewRoot { temp, .. }) = &self.new_root {
@@ -519,13 +637,21 @@ pub(crate) fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result
     if let Some(mode) = attributes.mode.filter(|mode| mode & 0o7777 != 0) {
         rfs::fchmod(&file, Mode::from_raw_mode((mode & 0o777) as rfs::RawMode))?;
     }
-    attributes.mtime.map_or(Ok(()), |mtime| rfs::futimens(&file, &timestamps(mtime)))
+    attributes
+        .mtime
+        .map_or(Ok(()), |mtime| rfs::futimens(&file, &timestamps(mtime)))
 }
 
 /// Sets access and modification time to the recorded one, as Kubo does.
 pub(crate) fn timestamps((seconds, nanos): (i64, u32)) -> Timestamps {
-    let time = Timespec { tv_sec: seconds, tv_nsec: nanos.into() };
-    Timestamps { last_access: time, last_modification: time }
+    let time = Timespec {
+        tv_sec: seconds,
+        tv_nsec: nanos.into(),
+    };
+    Timestamps {
+        last_access: time,
+        last_modification: time,
+    }
 }
 
 /// A temporary name for an incomplete file or folder.

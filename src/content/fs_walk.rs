@@ -34,8 +34,17 @@ pub struct WalkOptions {
 impl WalkOptions {
     /// The walk options of an add.
     pub fn new(options: &AddOptions, recursive: bool) -> Self {
-        let AddOptions { hidden, dereference, .. } = *options;
-        WalkOptions { recursive, hidden, dereference, rules: options.rules.clone() }
+        let AddOptions {
+            hidden,
+            dereference,
+            ..
+        } = *options;
+        WalkOptions {
+            recursive,
+            hidden,
+            dereference,
+            rules: options.rules.clone(),
+        }
     }
 }
 
@@ -84,7 +93,13 @@ impl Walker {
     /// A walk of `path`, whose root is called `name`.
     pub fn new(path: &Path, name: &[u8], options: WalkOptions) -> Self {
         let root = Some((path.to_owned(), name.to_vec()));
-        Walker { options, root, open: Vec::new(), last_stamp: Stamp::default(), notes: None }
+        Walker {
+            options,
+            root,
+            open: Vec::new(),
+            last_stamp: Stamp::default(),
+            notes: None,
+        }
     }
 
     /// The notes since the last call. The first call starts them.
@@ -102,11 +117,16 @@ impl Walker {
         if let Some((path, name)) = self.root.take() {
             return self.visit(path, name).map(Some);
         }
-        let Some(level) = self.open.last_mut() else { return Ok(None) };
+        let Some(level) = self.open.last_mut() else {
+            return Ok(None);
+        };
         level.fill(&self.options, &mut self.notes)?;
         match level.names.pop() {
             Some(own) => {
-                let (path, name) = (level.path.join(&own), [&level.name[..], b"/", own.as_bytes()].concat());
+                let (path, name) = (
+                    level.path.join(&own),
+                    [&level.name[..], b"/", own.as_bytes()].concat(),
+                );
                 self.visit(path, name).map(Some)
             }
             None => Ok(self.open.pop().map(|level| WalkEvent::DirEnd(level.name))),
@@ -116,9 +136,17 @@ impl Walker {
     /// Opens a file that the walk returned.
     pub fn open(&self, path: &Path) -> Result<File, ContentError> {
         // The file may have been replaced since: NOFOLLOW refuses a link, NONBLOCK keeps a pipe from blocking.
-        let nofollow = if self.options.dereference { OFlags::empty() } else { OFlags::NOFOLLOW };
+        let nofollow = if self.options.dereference {
+            OFlags::empty()
+        } else {
+            OFlags::NOFOLLOW
+        };
         let flags = (nofollow | OFlags::NONBLOCK).bits() as i32;
-        File::options().read(true).custom_flags(flags).open(path).map_err(|error| ContentError::io(path, error))
+        File::options()
+            .read(true)
+            .custom_flags(flags)
+            .open(path)
+            .map_err(|error| ContentError::io(path, error))
     }
 
     /// Walks to the end and sums the file sizes.
@@ -135,11 +163,20 @@ impl Walker {
     fn visit(&mut self, path: PathBuf, name: Vec<u8>) -> Result<WalkEvent, ContentError> {
         let fail = |error| ContentError::io(&path, error);
         let follow = self.options.dereference;
-        let meta = if follow { fs::metadata(&path) } else { fs::symlink_metadata(&path) }.map_err(fail)?;
+        let meta = if follow {
+            fs::metadata(&path)
+        } else {
+            fs::symlink_metadata(&path)
+        }
+        .map_err(fail)?;
         let (kind, found) = (meta.file_type(), attributes(&meta));
         if kind.is_symlink() {
             let target = fs::read_link(&path).map_err(fail)?;
-            Ok(WalkEvent::Symlink(name, found, target.into_os_string().into_vec()))
+            Ok(WalkEvent::Symlink(
+                name,
+                found,
+                target.into_os_string().into_vec(),
+            ))
         } else if kind.is_file() {
             let size = meta.len();
             self.last_stamp = Stamp::of(&meta);
@@ -150,10 +187,20 @@ impl Walker {
             }
             if self.open.len() + 1 >= MAX_DEPTH {
                 let (count, limit) = (self.open.len() as u64 + 2, MAX_DEPTH as u64);
-                return Err(DagError::TooLarge { what: "levels of folders", count, limit }.into());
+                return Err(DagError::TooLarge {
+                    what: "levels of folders",
+                    count,
+                    limit,
+                }
+                .into());
             }
             let rest = Some(fs::read_dir(&path).map_err(fail)?);
-            self.open.push(Level { path, name: name.clone(), rest, names: Vec::new() });
+            self.open.push(Level {
+                path,
+                name: name.clone(),
+                rest,
+                names: Vec::new(),
+            });
             Ok(WalkEvent::Dir(name, found))
         } else {
             Err(ContentError::UnsupportedFile { path })
@@ -163,8 +210,14 @@ impl Walker {
 
 impl Level {
     /// Reads and sorts the next names when none are left, as `readdir` has no defined order.
-    fn fill(&mut self, options: &WalkOptions, notes: &mut Option<WalkNotes>) -> Result<(), ContentError> {
-        let Some(rest) = self.rest.as_mut().filter(|_| self.names.is_empty()) else { return Ok(()) };
+    fn fill(
+        &mut self,
+        options: &WalkOptions,
+        notes: &mut Option<WalkNotes>,
+    ) -> Result<(), ContentError> {
+        let Some(rest) = self.rest.as_mut().filter(|_| self.names.is_empty()) else {
+            return Ok(());
+        };
         while self.names.len() < BATCH_NAMES {
             let Some(entry) = rest.next() else {
                 self.rest = None;
@@ -194,19 +247,30 @@ impl Level {
 /// Mode and modification time as UnixFS attributes.
 fn attributes(meta: &Metadata) -> Attributes {
     let nanos = u32::try_from(meta.mtime_nsec()).unwrap_or(0);
-    Attributes { mode: Some(meta.mode() & 0o7777), mtime: Some((meta.mtime(), nanos)) }
+    Attributes {
+        mode: Some(meta.mode() & 0o7777),
+        mtime: Some((meta.mtime(), nanos)),
+    }
 }
 
 /// The path and its last component, also for "." and paths with ".."; `dereference` resolves links first.
 pub fn root_of(path: &Path, dereference: bool) -> Result<(PathBuf, Vec<u8>), ContentError> {
     let fail = |error| ContentError::io(path, error);
     // The shell's `<(command)` is a link to a pipe that has no path.
-    if fs::symlink_metadata(path).map_err(fail)?.is_symlink() && path.exists() && path.canonicalize().is_err() {
+    if fs::symlink_metadata(path).map_err(fail)?.is_symlink()
+        && path.exists()
+        && path.canonicalize().is_err()
+    {
         return Err(ContentError::UnsupportedFile { path: path.into() });
     }
-    let path =
-        if dereference || path.file_name().is_none() { path.canonicalize().map_err(fail)? } else { path.to_owned() };
-    let name = path.file_name().map_or_else(|| b"root".to_vec(), |name| name.as_bytes().to_vec());
+    let path = if dereference || path.file_name().is_none() {
+        path.canonicalize().map_err(fail)?
+    } else {
+        path.to_owned()
+    };
+    let name = path
+        .file_name()
+        .map_or_else(|| b"root".to_vec(), |name| name.as_bytes().to_vec());
     Ok((path, name))
 }
 
@@ -236,24 +300,64 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");
         fs::create_dir_all(root.join("b/inner")).unwrap();
-        for (name, text) in [("c", "cc"), ("a", ""), (".h", "hhh"), ("b/x.log", "1"), ("b/inner/y", "22")] {
+        for (name, text) in [
+            ("c", "cc"),
+            ("a", ""),
+            (".h", "hhh"),
+            ("b/x.log", "1"),
+            ("b/inner/y", "22"),
+        ] {
             fs::write(root.join(name), text).unwrap();
         }
         symlink("b", root.join("d")).unwrap();
         let walk = |options| names(&root, options).unwrap();
-        let plain = WalkOptions { recursive: true, ..WalkOptions::default() };
+        let plain = WalkOptions {
+            recursive: true,
+            ..WalkOptions::default()
+        };
         assert_eq!(Walker::new(&root, b"r", plain.clone()).total().unwrap(), 5);
-        let b = ["r/b/", "r/b/inner/", "r/b/inner/y 2", "end of r/b/inner", "r/b/x.log 1", "end of r/b"];
+        let b = [
+            "r/b/",
+            "r/b/inner/",
+            "r/b/inner/y 2",
+            "end of r/b/inner",
+            "r/b/x.log 1",
+            "end of r/b",
+        ];
         let expected = [&["r/", "r/a 0"], &b[..], &["r/c 2", "r/d -> b", "end of r"]].concat();
         assert_eq!(walk(plain.clone()), expected);
         let (rules, _) = IgnoreRules::parse(["*.log", "inner"]);
         assert_eq!(
-            walk(WalkOptions { rules, hidden: true, dereference: true, ..plain.clone() }),
-            ["r/", "r/.h 3", "r/a 0", "r/b/", "end of r/b", "r/c 2", "r/d/", "end of r/d", "end of r"]
+            walk(WalkOptions {
+                rules,
+                hidden: true,
+                dereference: true,
+                ..plain.clone()
+            }),
+            [
+                "r/",
+                "r/.h 3",
+                "r/a 0",
+                "r/b/",
+                "end of r/b",
+                "r/c 2",
+                "r/d/",
+                "end of r/d",
+                "end of r"
+            ]
         );
         assert!(names(&root, WalkOptions::default()).is_err());
         // A loop of links ends with an error.
         symlink(".", root.join("b/loop")).unwrap();
-        assert!(names(&root, WalkOptions { dereference: true, ..plain }).is_err());
+        assert!(
+            names(
+                &root,
+                WalkOptions {
+                    dereference: true,
+                    ..plain
+                }
+            )
+            .is_err()
+        );
     }
 }

@@ -12,10 +12,18 @@ use super::{
 pub fn tar(data: &[u8]) {
     let whole = read(data, data.len().max(1));
     for piece in [1, 100] {
-        assert_eq!(read(data, piece).ok(), whole.as_ref().ok().cloned(), "in pieces of {piece}");
+        assert_eq!(
+            read(data, piece).ok(),
+            whole.as_ref().ok().cloned(),
+            "in pieces of {piece}"
+        );
     }
     let Ok(events) = whole else { return };
-    let plain = |parts: &[Vec<u8>]| parts.iter().all(|part| !part.is_empty() && !part.contains(&0));
+    let plain = |parts: &[Vec<u8>]| {
+        parts
+            .iter()
+            .all(|part| !part.is_empty() && !part.contains(&0))
+    };
     let representable = events.iter().all(|event| match event {
         TreeEvent::Attributes(_) | TreeEvent::Data(_) => true,
         TreeEvent::Dir { path } | TreeEvent::File { path, .. } => plain(path),
@@ -32,7 +40,10 @@ pub fn tar(data: &[u8]) {
         }
     }
     writer.finish(&mut again);
-    assert_eq!(read(&again, again.len()).expect("what was written is read"), events);
+    assert_eq!(
+        read(&again, again.len()).expect("what was written is read"),
+        events
+    );
 }
 
 pub(super) fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, ContentError> {
@@ -42,7 +53,9 @@ pub(super) fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, Content
         reader.push(part);
         while let Some(event) = reader.next_event()? {
             match (out.last_mut(), event) {
-                (Some(TreeEvent::Data(all)), TreeEvent::Data(more)) => *all = [&all[..], &more].concat().into(),
+                (Some(TreeEvent::Data(all)), TreeEvent::Data(more)) => {
+                    *all = [&all[..], &more].concat().into()
+                }
                 (_, event) => out.push(event),
             }
         }
@@ -69,8 +82,14 @@ pub fn rules(data: &[u8]) {
 
 /// A parsed path has no `..`, and parses to itself when written.
 pub fn files_path(data: &[u8]) {
-    let Ok(path) = FilesPath::parse(&String::from_utf8_lossy(data)) else { return };
-    assert!(path.names().iter().all(|name| !matches!(name.as_str(), "" | "." | "..") && !name.contains(['/', '\0'])));
+    let Ok(path) = FilesPath::parse(&String::from_utf8_lossy(data)) else {
+        return;
+    };
+    assert!(
+        path.names()
+            .iter()
+            .all(|name| !matches!(name.as_str(), "" | "." | "..") && !name.contains(['/', '\0']))
+    );
     let again = FilesPath::parse(&path.to_string()).expect("what was written is read");
     assert_eq!(again.names(), path.names());
 }

@@ -54,7 +54,10 @@ impl Content {
 
     /// Fetches a whole DAG, makes it durable, and stores a hold on it for `owner`.
     pub(crate) async fn keep(&self, owner: &Owner, root: Cid) -> Result<(), ContentError> {
-        let _until_stored = (self.repo.pins().under_way(&root), self.repo.blocks().adding());
+        let _until_stored = (
+            self.repo.pins().under_way(&root),
+            self.repo.blocks().adding(),
+        );
         self.fetch_counted(&root, &PinProgress::default()).await?;
         Ok(self.repo.pins().hold_for(owner, &root).await?)
     }
@@ -67,7 +70,10 @@ impl Content {
         }
 
         let adding = self.repo.blocks().adding();
-        let mut walk = self.stored_blocks(root).storing_cached().ignoring(is_invalid_block);
+        let mut walk = self
+            .stored_blocks(root)
+            .storing_cached()
+            .ignoring(is_invalid_block);
         while Box::pin(walk.next()).await?.is_some() {}
         Ok(Some(adding))
     }
@@ -75,7 +81,9 @@ impl Content {
     /// All holds. They come in the order in which a root is handed on, so that it is listed under one owner at least:
     /// from an operation to a stored hold, and from there to a pin.
     pub(crate) fn hold_pages(&self) -> Pages<Hold> {
-        let pins = self.pin_pages().map_ok(|page| page.into_iter().map(Hold::from).collect());
+        let pins = self
+            .pin_pages()
+            .map_ok(|page| page.into_iter().map(Hold::from).collect());
         self.pages_without_pins().chain(pins).boxed()
     }
 
@@ -106,28 +114,41 @@ impl Content {
         // A restart brings back the durable root. That of an empty tree need not be stored.
         let current = self.files().root()?;
         let durable = self.repo.files_root()?.filter(|root| *root != current);
-        let files = [current].into_iter().chain(durable).filter(|root| root != empty_dir().cid());
+        let files = [current]
+            .into_iter()
+            .chain(durable)
+            .filter(|root| root != empty_dir().cid());
 
         let held_by = |kind: OwnerKind| move |root: Cid| Hold::new(Owner::new(kind, ""), root);
         let operations = operations.into_iter().map(held_by(OwnerKind::Operation));
-        Ok(files.map(held_by(OwnerKind::Files)).chain(operations).collect())
+        Ok(files
+            .map(held_by(OwnerKind::Files))
+            .chain(operations)
+            .collect())
     }
 
     /// The complete DAGs that this node has promised to keep: users' pins, and a pin for each root of a lasting hold
     /// that has none.
     pub(crate) fn kept_roots(&self) -> Pages<Pin> {
         let content = self.clone();
-        let held = stream::try_unfold((self.pages_without_pins(), CidSet::default()), move |(mut pages, mut seen)| {
-            let content = content.clone();
-            async move {
-                let Some(mut page) = pages.try_next().await? else { return Ok(None) };
-                page.retain(|hold| hold.owner.kind.is_promise());
-                page.retain(|hold| seen.insert(&to_v1(&hold.root)));
+        let held = stream::try_unfold(
+            (self.pages_without_pins(), CidSet::default()),
+            move |(mut pages, mut seen)| {
+                let content = content.clone();
+                async move {
+                    let Some(mut page) = pages.try_next().await? else {
+                        return Ok(None);
+                    };
+                    page.retain(|hold| hold.owner.kind.is_promise());
+                    page.retain(|hold| seen.insert(&to_v1(&hold.root)));
 
-                let pins = spawn_blocking(move || content.as_new_pins(&page)).await.map_err(ContentError::joined)??;
-                Ok(Some((pins, (pages, seen))))
-            }
-        });
+                    let pins = spawn_blocking(move || content.as_new_pins(&page))
+                        .await
+                        .map_err(ContentError::joined)??;
+                    Ok(Some((pins, (pages, seen))))
+                }
+            },
+        );
         held.chain(self.pin_pages()).boxed()
     }
 
@@ -135,7 +156,11 @@ impl Content {
     fn as_new_pins(&self, holds: &[Hold]) -> Result<Vec<Pin>, ContentError> {
         let mut pins = Vec::new();
         for hold in holds {
-            if self.pins_on(&hold.root)?.iter().all(|pin| pin.kind == PinKind::Direct) {
+            if self
+                .pins_on(&hold.root)?
+                .iter()
+                .all(|pin| pin.kind == PinKind::Direct)
+            {
                 pins.push(hold.to_pin());
             }
         }
@@ -144,7 +169,9 @@ impl Content {
 
     /// The pins of a root, under both versions of its CID.
     fn pins_on(&self, root: &Cid) -> Result<Vec<Pin>, ContentError> {
-        let v0 = Cid::new_v0(*root.hash()).ok().filter(|v0| same_root(v0, root));
+        let v0 = Cid::new_v0(*root.hash())
+            .ok()
+            .filter(|v0| same_root(v0, root));
         let mut pins = Vec::new();
         for cid in v0.into_iter().chain([to_v1(root)]) {
             pins.extend(self.repo.pins().get(&cid)?);
@@ -185,7 +212,8 @@ impl Content {
         let mut pages = self.hold_pages();
         while let Some(page) = pages.try_next().await? {
             for hold in page {
-                let may_contain = (hold.scope == PinKind::Recursive || hold.root.hash() == cid.hash())
+                let may_contain = (hold.scope == PinKind::Recursive
+                    || hold.root.hash() == cid.hash())
                     && !same_root(&hold.root, &cid);
                 if may_contain && !search.below(hold.root, inspect).await?.is_empty() {
                     found.push(hold);

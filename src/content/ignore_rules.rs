@@ -32,13 +32,20 @@ impl IgnoreRules {
                 continue;
             }
             let text = text.trim_matches(' ');
-            let (negated, text) = text.strip_prefix('!').map_or((false, text), |rest| (true, rest));
+            let (negated, text) = text
+                .strip_prefix('!')
+                .map_or((false, text), |rest| (true, rest));
             match pattern(text) {
                 Some(pattern) => rules.push(Rule { pattern, negated }),
                 None => invalid.push(line.to_owned()),
             }
         }
-        (IgnoreRules { rules: Arc::new(rules) }, invalid)
+        (
+            IgnoreRules {
+                rules: Arc::new(rules),
+            },
+            invalid,
+        )
     }
 
     /// Whether a file or folder of this name is ignored.
@@ -47,7 +54,11 @@ impl IgnoreRules {
             return false;
         }
         let name = String::from_utf8_lossy(name);
-        let last = self.rules.iter().rev().find(|rule| rule.pattern.is_match(&name));
+        let last = self
+            .rules
+            .iter()
+            .rev()
+            .find(|rule| rule.pattern.is_match(&name));
         last.is_some_and(|rule| !rule.negated)
     }
 }
@@ -55,7 +66,10 @@ impl IgnoreRules {
 /// Compiles a rule to a regex for whole names; `None` when no name can match.
 fn pattern(text: &str) -> Option<Regex> {
     // Names have no slash, so `**/` and `/**` match the empty string.
-    let text = text.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(text);
+    let text = text
+        .strip_prefix('/')
+        .filter(|rest| !rest.is_empty())
+        .unwrap_or(text);
     let text = text.strip_prefix("**/").unwrap_or(text);
     let text = text.strip_suffix("/**").unwrap_or(text);
     if text.contains('/') {
@@ -76,7 +90,10 @@ fn pattern(text: &str) -> Option<Regex> {
         }
     }
     out.push_str(r")\z");
-    RegexBuilder::new(&out).size_limit(MAX_RULE_BYTES).build().ok()
+    RegexBuilder::new(&out)
+        .size_limit(MAX_RULE_BYTES)
+        .build()
+        .ok()
 }
 
 #[cfg(test)]
@@ -85,18 +102,30 @@ mod tests {
 
     fn left_out<'a>(lines: &[&str], names: &[&'a str]) -> Vec<&'a str> {
         let (rules, _) = IgnoreRules::parse(lines.iter().copied());
-        names.iter().copied().filter(|name| rules.leaves_out(name.as_bytes())).collect()
+        names
+            .iter()
+            .copied()
+            .filter(|name| rules.leaves_out(name.as_bytes()))
+            .collect()
     }
 
     #[test]
     fn rules_match_whole_names() {
-        let names = ["a.log", "b.log", "log", "blog", "target", "a?c", "abc", "x", ".git", "a.log.gz"];
+        let names = [
+            "a.log", "b.log", "log", "blog", "target", "a?c", "abc", "x", ".git", "a.log.gz",
+        ];
         assert_eq!(left_out(&["*.log"], &names), ["a.log", "b.log"]);
         assert_eq!(left_out(&["*.log", "!b.log"], &names), ["a.log"]);
         assert_eq!(left_out(&["!b.log", "*.log"], &names), ["a.log", "b.log"]);
         assert_eq!(left_out(&["# *", "", "  ", "log\r"], &names), ["log"]);
-        assert_eq!(left_out(&["/target", "**/x", ".git/**"], &names), ["target", "x", ".git"]);
-        assert_eq!(left_out(&["[ab]*"], &names), ["a.log", "b.log", "blog", "a?c", "abc", "a.log.gz"]);
+        assert_eq!(
+            left_out(&["/target", "**/x", ".git/**"], &names),
+            ["target", "x", ".git"]
+        );
+        assert_eq!(
+            left_out(&["[ab]*"], &names),
+            ["a.log", "b.log", "blog", "a?c", "abc", "a.log.gz"]
+        );
         assert_eq!(left_out(&["a?c"], &names), ["a?c"]);
         assert_eq!(left_out(&["*", "!*.gz"], &names).len(), names.len() - 1);
         assert!(left_out(&[], &names).is_empty());

@@ -95,7 +95,12 @@ impl Lineage {
     pub(super) fn origin_of(&self, cid: &Cid) -> Option<Origin> {
         let key = self.key(cid);
         let links = self.links();
-        links.of_huge_nodes.get(key).or(links.entries.get(key)).or(links.chunks.get(key)).cloned()
+        links
+            .of_huge_nodes
+            .get(key)
+            .or(links.entries.get(key))
+            .or(links.chunks.get(key))
+            .cloned()
     }
 
     /// Remembers the links of a block that is large, or is below a large one. Returns its node in the first case.
@@ -113,7 +118,12 @@ impl Lineage {
             pb::walk(block, each).ok()?;
             bytes > LARGE_BYTES
         } else if is_root {
-            keys.extend(dag::links(cid, block).ok()?.iter().map(|link| self.key(link)));
+            keys.extend(
+                dag::links(cid, block)
+                    .ok()?
+                    .iter()
+                    .map(|link| self.key(link)),
+            );
             self.origin_of(cid).is_none()
         } else {
             false
@@ -125,7 +135,14 @@ impl Lineage {
         let above = self.origin_of(cid);
         let depth = above.as_ref().map_or(0, |origin| origin.node.depth + 1);
         let is_large = is_large && depth < MAX_DEPTH;
-        let node = is_large.then(|| Arc::new(LargeNode { cid: *cid, bytes, above: above.clone(), depth }));
+        let node = is_large.then(|| {
+            Arc::new(LargeNode {
+                cid: *cid,
+                bytes,
+                above: above.clone(),
+                depth,
+            })
+        });
 
         let mut links = self.links();
         let links = match has_names {
@@ -134,7 +151,10 @@ impl Lineage {
             false => &mut links.chunks,
         };
         for (position, key) in (0..).zip(keys) {
-            let origin = node.clone().map(|node| Origin { node, position }).or_else(|| above.clone())?;
+            let origin = node
+                .clone()
+                .map(|node| Origin { node, position })
+                .or_else(|| above.clone())?;
             links.insert(key, origin);
         }
         node
@@ -153,7 +173,11 @@ impl LargeNode {
         if is_whole && placement.peers.is_empty() {
             return None;
         }
-        Some(Place { root: self.cid, peers: placement.peers.clone(), whole_bytes: is_whole.then_some(self.bytes) })
+        Some(Place {
+            root: self.cid,
+            peers: placement.peers.clone(),
+            whole_bytes: is_whole.then_some(self.bytes),
+        })
     }
 }
 
@@ -172,7 +196,11 @@ impl Origin {
             let placement = placements.get(node.cid).await.ok_or(Unanswered)?;
             match part_at(placements, placement.clone(), *position).await {
                 Some(part) => {
-                    place = Some(Place { root: part.root, peers: part.peers, whole_bytes: None });
+                    place = Some(Place {
+                        root: part.root,
+                        peers: part.peers,
+                        whole_bytes: None,
+                    });
                     if !part.is_spread {
                         break;
                     }
@@ -186,16 +214,29 @@ impl Origin {
 }
 
 /// The smallest part that has a link of a spread node: a manifest may be spread in turn.
-async fn part_at(placements: &Placements, mut placement: Arc<Placement>, mut position: u32) -> Option<PlacedPart> {
+async fn part_at(
+    placements: &Placements,
+    mut placement: Arc<Placement>,
+    mut position: u32,
+) -> Option<PlacedPart> {
     let mut found = None;
     for _ in 0..MAX_DEPTH {
-        let Some(part) = placement.parts.iter().find(|part| part.links.contains(&position)).cloned() else { break };
+        let Some(part) = placement
+            .parts
+            .iter()
+            .find(|part| part.links.contains(&position))
+            .cloned()
+        else {
+            break;
+        };
         let part = found.insert(part);
         if !part.is_spread || part.links.len() == 1 {
             break;
         }
 
-        let Some(below) = placements.get(part.root).await else { break };
+        let Some(below) = placements.get(part.root).await else {
+            break;
+        };
         position -= part.links.start;
         placement = below;
     }
@@ -210,21 +251,39 @@ impl Content {
 
     /// Where the cluster keeps a CID that this node has lately seen as a link.
     pub(crate) async fn place_of(&self, cid: &Cid) -> Option<Place> {
-        self.lineage.origin_of(cid)?.place(self.placements()?).await.ok()?
+        self.lineage
+            .origin_of(cid)?
+            .place(self.placements()?)
+            .await
+            .ok()?
     }
 
     /// Whether a root is spread, or is known to be in a spread pin.
     pub(crate) async fn is_in_spread_pin(&self, root: Cid) -> bool {
-        let Some(placements) = self.placements() else { return false };
-        if self.place_of(&root).await.is_some_and(|place| place.whole_bytes.is_none()) {
+        let Some(placements) = self.placements() else {
+            return false;
+        };
+        if self
+            .place_of(&root)
+            .await
+            .is_some_and(|place| place.whole_bytes.is_none())
+        {
             return true;
         }
 
         let block = self.repo.blocks().at_hand(&root);
-        heavy::step(block.as_ref().map_or(0, |block| dag::decoding_cost(&root, block))).await;
+        heavy::step(
+            block
+                .as_ref()
+                .map_or(0, |block| dag::decoding_cost(&root, block)),
+        )
+        .await;
         if block.is_some_and(|block| self.lineage.note(&root, &block, true).is_none()) {
             return false;
         }
-        placements.get(root).await.is_some_and(|placement| placement.pin.is_some() || !placement.parts.is_empty())
+        placements
+            .get(root)
+            .await
+            .is_some_and(|placement| placement.pin.is_some() || !placement.parts.is_empty())
     }
 }

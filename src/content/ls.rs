@@ -42,7 +42,10 @@ pub struct LsOptions {
 impl Default for LsOptions {
     /// As Kubo: reads the blocks, and ends with the first error.
     fn default() -> Self {
-        LsOptions { look: true, lenient: false }
+        LsOptions {
+            look: true,
+            lenient: false,
+        }
     }
 }
 
@@ -70,12 +73,23 @@ impl Content {
     ///
     /// Errors when the path does not exist, and above a million entries; [`Content::ls_stream`] has no such limit.
     pub async fn ls(&self, path: &DagPath) -> Result<Vec<LsEntry>, ContentError> {
-        let mut entries = self.ls_stream(path.clone(), LsOptions { look: true, lenient: true });
+        let mut entries = self.ls_stream(
+            path.clone(),
+            LsOptions {
+                look: true,
+                lenient: true,
+            },
+        );
         let mut all = Vec::new();
         while let Some(entry) = entries.try_next().await? {
             if all.len() == MAX_ENTRIES {
                 let (count, limit) = (all.len() as u64 + 1, MAX_ENTRIES as u64);
-                return Err(DagError::TooLarge { what: "entries of a directory to list at once", count, limit }.into());
+                return Err(DagError::TooLarge {
+                    what: "entries of a directory to list at once",
+                    count,
+                    limit,
+                }
+                .into());
             }
             all.push(entry);
         }
@@ -102,13 +116,19 @@ impl Content {
             let batches = links(source, root).await?.ready_chunks(BATCH).map(|batch| {
                 let blocks = source.blocks.clone();
                 let look_up_cached = move |entry| look_up_cached(&blocks, entry, options);
-                crate::base::spawn_blocking(move || batch.into_iter().map(look_up_cached).collect::<Vec<_>>())
+                crate::base::spawn_blocking(move || {
+                    batch.into_iter().map(look_up_cached).collect::<Vec<_>>()
+                })
             });
             let join_error = |error| vec![CacheLookup::Done(Err(ContentError::joined(error)))];
-            let met = batches.buffered(BATCHES).flat_map(|batch| stream::iter(batch.unwrap_or_else(join_error)));
+            let met = batches
+                .buffered(BATCHES)
+                .flat_map(|batch| stream::iter(batch.unwrap_or_else(join_error)));
             let entries = met.map(|met| match met {
                 CacheLookup::Done(entry) => Either::Left(ready(entry)),
-                CacheLookup::NeedsBlock(entry) => Either::Right(fetch_entry(source, entry, options).boxed()),
+                CacheLookup::NeedsBlock(entry) => {
+                    Either::Right(fetch_entry(source, entry, options).boxed())
+                }
             });
             let mut entries = entries.buffered(CONCURRENT_FETCHES);
             while let Some(entry) = entries.try_next().await? {
@@ -120,20 +140,39 @@ impl Content {
 }
 
 /// The entries of a directory, or the links of another node.
-async fn links(source: &BlockSource, root: Cid) -> Result<BoxStream<'_, Result<DirEntry, ContentError>>, ContentError> {
-    let nameless = |cid| DirEntry { name: Vec::new(), cid, tsize: 0 };
+async fn links(
+    source: &BlockSource,
+    root: Cid,
+) -> Result<BoxStream<'_, Result<DirEntry, ContentError>>, ContentError> {
+    let nameless = |cid| DirEntry {
+        name: Vec::new(),
+        cid,
+        tsize: 0,
+    };
     let bytes = source.get(&root).await?;
     let entries: Vec<DirEntry> = if Codec::from(root.codec()) == Codec::DagPb {
         let data = pb::data(&bytes)?.unwrap_or_default();
         match UnixFs::decode(&data)?.kind {
-            unixfs::DataType::Directory | unixfs::DataType::HamtShard => return Ok(list(source, root)),
+            unixfs::DataType::Directory | unixfs::DataType::HamtShard => {
+                return Ok(list(source, root));
+            }
             _ => {
                 let links = PbNode::decode_shared(&bytes)?.links;
-                links.into_iter().map(|link| DirEntry { name: link.name, cid: link.cid, tsize: link.tsize }).collect()
+                links
+                    .into_iter()
+                    .map(|link| DirEntry {
+                        name: link.name,
+                        cid: link.cid,
+                        tsize: link.tsize,
+                    })
+                    .collect()
             }
         }
     } else {
-        dag::links(&root, &bytes)?.into_iter().map(nameless).collect()
+        dag::links(&root, &bytes)?
+            .into_iter()
+            .map(nameless)
+            .collect()
     };
     Ok(stream::iter(entries.into_iter().map(Ok)).boxed())
 }
@@ -145,7 +184,11 @@ enum CacheLookup {
     NeedsBlock(DirEntry),
 }
 
-fn look_up_cached(blocks: &Blocks, entry: Result<DirEntry, ContentError>, options: LsOptions) -> CacheLookup {
+fn look_up_cached(
+    blocks: &Blocks,
+    entry: Result<DirEntry, ContentError>,
+    options: LsOptions,
+) -> CacheLookup {
     let entry = match entry {
         Ok(entry) => entry,
         Err(error) => return CacheLookup::Done(Err(error)),
@@ -159,7 +202,11 @@ fn look_up_cached(blocks: &Blocks, entry: Result<DirEntry, ContentError>, option
     }
 }
 
-async fn fetch_entry(source: &BlockSource, entry: DirEntry, options: LsOptions) -> Result<LsEntry, ContentError> {
+async fn fetch_entry(
+    source: &BlockSource,
+    entry: DirEntry,
+    options: LsOptions,
+) -> Result<LsEntry, ContentError> {
     let block = source.get(&entry.cid).await;
     describe(entry, Some(block), options)
 }
@@ -170,16 +217,28 @@ fn describe(
     block: Option<Result<Bytes, ContentError>>,
     options: LsOptions,
 ) -> Result<LsEntry, ContentError> {
-    let name = String::from_utf8(entry.name).unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned());
+    let name = String::from_utf8(entry.name)
+        .unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned());
     let attributes = Attributes::default();
-    let mut out = LsEntry { name, cid: entry.cid, kind: EntryKind::Unknown, size: 0, target: None, attributes };
+    let mut out = LsEntry {
+        name,
+        cid: entry.cid,
+        kind: EntryKind::Unknown,
+        size: 0,
+        target: None,
+        attributes,
+    };
     match block.map(|block| node(&entry.cid, &block?)) {
         Some(Ok(node)) => set_type(&mut out, node),
-        Some(Err(error)) if options.lenient && matches!(error.kind(), Kind::NotFound | Kind::Corrupt) => {
+        Some(Err(error))
+            if options.lenient && matches!(error.kind(), Kind::NotFound | Kind::Corrupt) =>
+        {
             out.size = entry.tsize;
         }
         Some(Err(error)) => return Err(error),
-        None if Codec::from(entry.cid.codec()) == Codec::Raw => (out.kind, out.size) = (EntryKind::File, entry.tsize),
+        None if Codec::from(entry.cid.codec()) == Codec::Raw => {
+            (out.kind, out.size) = (EntryKind::File, entry.tsize)
+        }
         None => {}
     }
     Ok(out)
@@ -187,7 +246,8 @@ fn describe(
 
 fn node(cid: &Cid, block: &Bytes) -> Result<UnixFs, ContentError> {
     let data = pb::data(block)?;
-    let data = data.ok_or_else(|| DagError::malformed("unixfs", format!("{cid} has no unixfs data")))?;
+    let data =
+        data.ok_or_else(|| DagError::malformed("unixfs", format!("{cid} has no unixfs data")))?;
     Ok(UnixFs::decode(&data)?)
 }
 
@@ -221,23 +281,45 @@ mod tests {
         dag::ImportParams,
     };
 
-    async fn all(content: &Content, cid: Cid, options: LsOptions) -> Result<Vec<LsEntry>, ContentError> {
+    async fn all(
+        content: &Content,
+        cid: Cid,
+        options: LsOptions,
+    ) -> Result<Vec<LsEntry>, ContentError> {
         content.ls_stream(cid, options).try_collect().await
     }
 
-    const BARE: LsOptions = LsOptions { look: false, lenient: false };
+    const BARE: LsOptions = LsOptions {
+        look: false,
+        lenient: false,
+    };
 
     #[tokio::test]
     async fn entry_types_are_read_only_with_the_look_option() {
         let fixture = fixture();
-        let attributes = Attributes { mode: Some(0o4640), mtime: Some((-5, 7)) };
-        let options = AddOptions { preserve_mode: true, preserve_mtime: true, ..AddOptions::default() };
+        let attributes = Attributes {
+            mode: Some(0o4640),
+            mtime: Some((-5, 7)),
+        };
+        let options = AddOptions {
+            preserve_mode: true,
+            preserve_mtime: true,
+            ..AddOptions::default()
+        };
         let mut tree = fixture.content.add_tree(options).unwrap();
         let item = |data: &'static [u8]| stream::iter([Ok(Bytes::from_static(data))]);
-        tree.file(b"d/plain", NO_ATTRIBUTES, item(b"12345")).await.unwrap();
-        tree.file(b"d/kept", attributes, item(b"123")).await.unwrap();
-        tree.file(b"d/sub/x", NO_ATTRIBUTES, item(b"1")).await.unwrap();
-        tree.symlink(b"d/link", NO_ATTRIBUTES, b"to/there").await.unwrap();
+        tree.file(b"d/plain", NO_ATTRIBUTES, item(b"12345"))
+            .await
+            .unwrap();
+        tree.file(b"d/kept", attributes, item(b"123"))
+            .await
+            .unwrap();
+        tree.file(b"d/sub/x", NO_ATTRIBUTES, item(b"1"))
+            .await
+            .unwrap();
+        tree.symlink(b"d/link", NO_ATTRIBUTES, b"to/there")
+            .await
+            .unwrap();
         let root = tree.finish().await.unwrap().pop().unwrap().cid;
         let entries: Vec<_> = all(&fixture.content, root, LsOptions::default())
             .await
@@ -250,37 +332,72 @@ mod tests {
             entries,
             [
                 ("kept".to_owned(), EntryKind::File, 3, None, attributes),
-                ("link".to_owned(), EntryKind::Symlink, 8, Some("to/there".to_owned()), NO_ATTRIBUTES),
+                (
+                    "link".to_owned(),
+                    EntryKind::Symlink,
+                    8,
+                    Some("to/there".to_owned()),
+                    NO_ATTRIBUTES
+                ),
                 entry("plain", EntryKind::File, 5),
                 entry("sub", EntryKind::Directory, 0),
             ]
         );
         let bare = all(&fixture.content, root, BARE).await.unwrap();
-        assert!(bare.iter().all(|e| (e.kind, e.size) == (EntryKind::Unknown, 0)));
+        assert!(
+            bare.iter()
+                .all(|e| (e.kind, e.size) == (EntryKind::Unknown, 0))
+        );
         // With a missing block a strict listing fails; a lenient one and one without `look` continue.
         let gone = fixture.content.ls(&root.into()).await.unwrap()[2].cid;
-        fixture.content.repo().blocks().remove(vec![gone]).await.unwrap();
-        let failed = all(&fixture.content, root, LsOptions::default()).await.unwrap_err();
+        fixture
+            .content
+            .repo()
+            .blocks()
+            .remove(vec![gone])
+            .await
+            .unwrap();
+        let failed = all(&fixture.content, root, LsOptions::default())
+            .await
+            .unwrap_err();
         assert_eq!(failed.kind(), Kind::NotFound);
         assert_eq!(all(&fixture.content, root, BARE).await.unwrap().len(), 4);
         let lenient = fixture.content.ls(&root.into()).await.unwrap();
-        assert_eq!((lenient[2].kind, lenient[2].size > 5), (EntryKind::Unknown, true));
+        assert_eq!(
+            (lenient[2].kind, lenient[2].size > 5),
+            (EntryKind::Unknown, true)
+        );
     }
 
     #[tokio::test]
     async fn raw_leaves_are_files_without_the_look_option_and_chunks_have_no_names() {
         let fixture = fixture();
-        let params = ImportParams { raw_leaves: true, ..ImportParams::default() };
-        let options = AddOptions { params, wrap: true, ..AddOptions::default() };
+        let params = ImportParams {
+            raw_leaves: true,
+            ..ImportParams::default()
+        };
+        let options = AddOptions {
+            params,
+            wrap: true,
+            ..AddOptions::default()
+        };
         let mut tree = fixture.content.add_tree(options).unwrap();
         let data = Bytes::from(noise(600_000));
-        tree.file(b"big", NO_ATTRIBUTES, stream::iter([Ok(data)])).await.unwrap();
+        tree.file(b"big", NO_ATTRIBUTES, stream::iter([Ok(data)]))
+            .await
+            .unwrap();
         let root = tree.finish().await.unwrap().pop().unwrap().cid;
         let big = fixture.content.ls(&root.into()).await.unwrap()[0].cid;
         let parts = all(&fixture.content, big, BARE).await.unwrap();
-        let parts: Vec<_> = parts.into_iter().map(|e| (e.name, e.kind, e.size)).collect();
+        let parts: Vec<_> = parts
+            .into_iter()
+            .map(|e| (e.name, e.kind, e.size))
+            .collect();
         let part = |size| (String::new(), EntryKind::File, size);
         assert_eq!(parts, [part(262_144), part(262_144), part(75_712)]);
-        assert!(fixture.content.ls(&big.into()).await.unwrap().is_empty(), "a file has no entries");
+        assert!(
+            fixture.content.ls(&big.into()).await.unwrap().is_empty(),
+            "a file has no entries"
+        );
     }
 }

@@ -3,7 +3,9 @@
 use std::future::ready;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::Either, stream, stream::BoxStream};
+use futures::{
+    FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::Either, stream, stream::BoxStream,
+};
 
 use super::{
     Content, ContentError, EntryKind, LsEntry, LsOptions,
@@ -28,7 +30,10 @@ const MAX_PATH_BYTES: u64 = 4_096;
 
 impl Content {
     /// All entries below a directory except directories, in pages and named by path. The order depends on the CID only.
-    pub(crate) fn files_below(&self, root: Cid) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
+    pub(crate) fn files_below(
+        &self,
+        root: Cid,
+    ) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
         let content = self.clone();
         channel_stream(2, move |sender| async move {
             let (mut folders, mut page) = (vec![(String::new(), root)], Vec::new());
@@ -38,15 +43,25 @@ impl Content {
                     entry.name.insert_str(0, &prefix);
                     let count = entry.name.len() as u64;
                     if count > MAX_PATH_BYTES {
-                        return Err(DagError::TooLarge { what: "bytes of a path", count, limit: MAX_PATH_BYTES }.into());
+                        return Err(DagError::TooLarge {
+                            what: "bytes of a path",
+                            count,
+                            limit: MAX_PATH_BYTES,
+                        }
+                        .into());
                     }
                     match entry.kind {
                         EntryKind::Directory => folders.push((entry.name + "/", entry.cid)),
-                        EntryKind::File | EntryKind::Symlink | EntryKind::Unknown => page.push(entry),
+                        EntryKind::File | EntryKind::Symlink | EntryKind::Unknown => {
+                            page.push(entry)
+                        }
                     }
                     check_pending_links(folders.len())?;
                     if page.len() == PAGE_ENTRIES {
-                        sender.send(Ok(std::mem::take(&mut page))).await.map_err(stream_closed)?;
+                        sender
+                            .send(Ok(std::mem::take(&mut page)))
+                            .await
+                            .map_err(stream_closed)?;
                     }
                 }
             }
@@ -55,30 +70,53 @@ impl Content {
     }
 
     /// The bytes of `files`, one after another. Missing blocks are searched at the providers of `root`.
-    pub(crate) fn cat_many(&self, root: Cid, files: Vec<Cid>) -> BoxStream<'static, Result<Bytes, ContentError>> {
+    pub(crate) fn cat_many(
+        &self,
+        root: Cid,
+        files: Vec<Cid>,
+    ) -> BoxStream<'static, Result<Bytes, ContentError>> {
         let source = self.source(root).reading();
         channel_stream(2, move |sender| async move {
             let source = &source;
             let first_block = move |cid: Cid| match source.blocks.at_hand(&cid) {
                 Some(block) => Either::Left(ready(Ok((cid, block)))),
-                None => Either::Right(async move { source.get(&cid).map_ok(|block| (cid, block)).await }.boxed()),
+                None => Either::Right(
+                    async move { source.get(&cid).map_ok(|block| (cid, block)).await }.boxed(),
+                ),
             };
-            let mut blocks = stream::iter(files).map(first_block).buffered(CONCURRENT_FILES);
+            let mut blocks = stream::iter(files)
+                .map(first_block)
+                .buffered(CONCURRENT_FILES);
             let mut piece = BytesMut::new();
             while let Some((cid, block)) = blocks.try_next().await? {
                 let UnixFsNode::File(file) = UnixFsNode::decode(&cid, &block)? else {
-                    return Err(DagError::NotAFile { cid: Box::new(cid), found: "directory or symbolic link" }.into());
+                    return Err(DagError::NotAFile {
+                        cid: Box::new(cid),
+                        found: "directory or symbolic link",
+                    }
+                    .into());
                 };
                 let is_whole = file.children.is_empty();
                 if is_whole {
                     piece.put_slice(&file.data);
                 }
                 if !is_whole || piece.len() >= PIECE_BYTES {
-                    sender.send(Ok(piece.split().freeze())).await.map_err(stream_closed)?;
+                    sender
+                        .send(Ok(piece.split().freeze()))
+                        .await
+                        .map_err(stream_closed)?;
                 }
                 if !is_whole {
-                    send_file(source, cid, Some(block), 0..file.size, DEFAULT_WINDOW_BYTES, &sender, |bytes| bytes)
-                        .await?;
+                    send_file(
+                        source,
+                        cid,
+                        Some(block),
+                        0..file.size,
+                        DEFAULT_WINDOW_BYTES,
+                        &sender,
+                        |bytes| bytes,
+                    )
+                    .await?;
                 }
             }
             sender.send(Ok(piece.freeze())).await.map_err(stream_closed)

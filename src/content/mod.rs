@@ -93,8 +93,8 @@ pub(crate) use links::{LinkWalk, Repeats};
 pub use ls::{LsEntry, LsOptions};
 pub use open::ContentFile;
 pub use options::{
-    AddEvent, AddEventFilter, AddOptions, Added, EntryKind, MAX_BAD_BLOCKS, PinCheck, PinEntry, PinFilter, PinType,
-    Stat, TreeEvent, Written,
+    AddEvent, AddEventFilter, AddOptions, Added, EntryKind, MAX_BAD_BLOCKS, PinCheck, PinEntry,
+    PinFilter, PinType, Stat, TreeEvent, Written,
 };
 pub use pins::PinProgress;
 pub(crate) use prefetch::PrefetchBudget;
@@ -144,8 +144,11 @@ pub struct Content {
 impl Content {
     /// Content over a repo. Without an exchange it works offline, without routing nothing is announced.
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
-        let (files, collection_lock, sweep_lock) =
-            (Arc::new(mfs::TreeState::new()), gc::CollectionLock::default(), gc::SweepLock::default());
+        let (files, collection_lock, sweep_lock) = (
+            Arc::new(mfs::TreeState::new()),
+            gc::CollectionLock::default(),
+            gc::SweepLock::default(),
+        );
         let (timeout, max_supplied_bytes, request) = (DEFAULT_TIMEOUT, MAX_MADE_BLOCK_BYTES, None);
         Content {
             repo,
@@ -167,38 +170,60 @@ impl Content {
 
     /// The same content, which fetches blocks from others within this limit.
     pub(crate) fn with_throttle(&self, throttle: Arc<Throttle>) -> Self {
-        Content { throttle: Some(throttle), ..self.clone() }
+        Content {
+            throttle: Some(throttle),
+            ..self.clone()
+        }
     }
 
     /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the caller.
     pub(crate) fn without_syncs(&self) -> Self {
-        Content { syncs: false, ..self.clone() }
+        Content {
+            syncs: false,
+            ..self.clone()
+        }
     }
 
     /// The same content with another timeout for fetching one block.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Content { timeout, ..self.clone() }
+        Content {
+            timeout,
+            ..self.clone()
+        }
     }
 
     /// The same content, which fetches from outsiders also on a private node.
     pub(crate) fn with_outside(&self) -> Self {
-        Content { exchange: self.exchange.as_ref().map(Exchange::with_outside), ..self.clone() }
+        Content {
+            exchange: self.exchange.as_ref().map(Exchange::with_outside),
+            ..self.clone()
+        }
     }
 
     /// The same content without network access.
     pub fn offline(&self) -> Self {
-        Content { exchange: None, routing: None, ..self.clone() }
+        Content {
+            exchange: None,
+            routing: None,
+            ..self.clone()
+        }
     }
 
     /// The same content, accepting blocks of up to [`MAX_BLOCK_BYTES`] that callers supply whole
     /// ([`Content::block_put`], [`Content::dag_put`], [`Content::import`]), which other peers may refuse.
     pub fn with_big_blocks(&self) -> Self {
-        Content { max_supplied_bytes: MAX_BLOCK_BYTES, ..self.clone() }
+        Content {
+            max_supplied_bytes: MAX_BLOCK_BYTES,
+            ..self.clone()
+        }
     }
 
     /// The same content, whose pending blocks are listed under this request ID ([`crate::exchange::Exchange::waits`]).
     pub fn for_request(&self, request: &str) -> Self {
-        Content { request: Some(request.into()), ..self.clone() }
+        Content {
+            request: Some(request.into()),
+            ..self.clone()
+        }
     }
 
     /// Errors on a block above the size that other peers accept, unless big blocks are allowed.
@@ -230,7 +255,12 @@ impl Content {
 
     /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs and pins once at the
     /// end; on failure nothing is pinned. Symbolic links are kept as links. The same tree gives the same CID.
-    pub async fn add_path(&self, path: &Path, recursive: bool, options: AddOptions) -> Result<Added, ContentError> {
+    pub async fn add_path(
+        &self,
+        path: &Path,
+        recursive: bool,
+        options: AddOptions,
+    ) -> Result<Added, ContentError> {
         add_path::add_path(self, path, recursive, options).await
     }
 
@@ -242,9 +272,17 @@ impl Content {
     /// Writes the node at `path`: a file to `out` (into it under the CID's name, when `out` is a folder), a directory
     /// as `out`. Existing files are replaced; nothing is written through a symbolic link or outside `out`. Recorded
     /// modes and times are restored.
-    pub async fn get_to(&self, path: &crate::dag::DagPath, out: &Path) -> Result<Written, ContentError> {
+    pub async fn get_to(
+        &self,
+        path: &crate::dag::DagPath,
+        out: &Path,
+    ) -> Result<Written, ContentError> {
         let root = self.resolve(path).await?;
-        let name = path.segments.last().cloned().unwrap_or_else(|| root.to_string());
+        let name = path
+            .segments
+            .last()
+            .cloned()
+            .unwrap_or_else(|| root.to_string());
         extract::extract(self.walk(root), out, PathBuf::from(name)).await
     }
 }

@@ -89,11 +89,23 @@ impl Content {
                 (Body::Target(target.into()), size)
             }
             Ok(UnixFsNode::Directory(_)) | Err(DagError::Sharded { .. }) => {
-                return Err(DagError::NotAFile { cid: Box::new(cid), found: "directory" }.into());
+                return Err(DagError::NotAFile {
+                    cid: Box::new(cid),
+                    found: "directory",
+                }
+                .into());
             }
             Err(error) => return Err(error.into()),
         };
-        Ok(ContentFile { source, cid, body, size, position: 0, chunk: Bytes::new(), read_ahead: None })
+        Ok(ContentFile {
+            source,
+            cid,
+            body,
+            size,
+            position: 0,
+            chunk: Bytes::new(),
+            read_ahead: None,
+        })
     }
 }
 
@@ -113,14 +125,32 @@ impl ContentFile {
         self.stream(range, DEFAULT_WINDOW_BYTES)
     }
 
-    fn stream(&self, range: Range<u64>, window: u64) -> BoxStream<'static, Result<Bytes, ContentError>> {
+    fn stream(
+        &self,
+        range: Range<u64>,
+        window: u64,
+    ) -> BoxStream<'static, Result<Bytes, ContentError>> {
         let (source, cid, body) = (self.source.clone(), self.cid, self.body.clone());
-        channel_stream(4, move |sender| async move { send_range(&source, cid, body, range, window, &sender).await })
+        channel_stream(4, move |sender| async move {
+            send_range(&source, cid, body, range, window, &sender).await
+        })
     }
 
     /// Sends the bytes of a range.
-    pub(super) async fn send_range(self, range: Range<u64>, sender: &Sender<Bytes>) -> Result<(), ContentError> {
-        send_range(&self.source, self.cid, self.body, range, DEFAULT_WINDOW_BYTES, sender).await
+    pub(super) async fn send_range(
+        self,
+        range: Range<u64>,
+        sender: &Sender<Bytes>,
+    ) -> Result<(), ContentError> {
+        send_range(
+            &self.source,
+            self.cid,
+            self.body,
+            range,
+            DEFAULT_WINDOW_BYTES,
+            sender,
+        )
+        .await
     }
 }
 
@@ -133,19 +163,31 @@ async fn send_range(
     sender: &Sender<Bytes>,
 ) -> Result<(), ContentError> {
     match body {
-        Body::File(bytes) => send_file(source, cid, Some(bytes), range, window, sender, |bytes| bytes).await,
+        Body::File(bytes) => {
+            send_file(source, cid, Some(bytes), range, window, sender, |bytes| {
+                bytes
+            })
+            .await
+        }
         Body::Target(target) => {
             let end = range.end.min(target.len() as u64);
             if range.start >= end {
                 return Ok(());
             }
-            sender.send(Ok(target.slice(range.start as usize..end as usize))).await.map_err(stream_closed)
+            sender
+                .send(Ok(target.slice(range.start as usize..end as usize)))
+                .await
+                .map_err(stream_closed)
         }
     }
 }
 
 impl AsyncRead for ContentFile {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let file = self.get_mut();
         while file.chunk.is_empty() {
             if file.position >= file.size || buffer.remaining() == 0 {
@@ -154,7 +196,9 @@ impl AsyncRead for ContentFile {
             if file.read_ahead.is_none() {
                 file.read_ahead = Some(file.stream(file.position..file.size, SEEK_WINDOW_BYTES));
             }
-            let Some(read_ahead) = &mut file.read_ahead else { continue };
+            let Some(read_ahead) = &mut file.read_ahead else {
+                continue;
+            };
             match ready!(read_ahead.poll_next_unpin(cx)) {
                 Some(Ok(chunk)) => file.chunk = chunk,
                 Some(Err(error)) => {
@@ -181,7 +225,12 @@ impl AsyncSeek for ContentFile {
             SeekFrom::End(offset) => file.size.checked_add_signed(offset),
             SeekFrom::Current(offset) => file.position.checked_add_signed(offset),
         };
-        let outside = || io::Error::new(io::ErrorKind::InvalidInput, "seeking before the beginning of a file");
+        let outside = || {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "seeking before the beginning of a file",
+            )
+        };
         let wanted = wanted.ok_or_else(outside)?;
         // A short seek forward may stay within the current chunk.
         match wanted.checked_sub(file.position) {
@@ -259,27 +308,89 @@ mod tests {
     async fn links_directories_and_missing_blocks() {
         let fixture = fixture();
         let mut tree = fixture.content.add_tree(AddOptions::default()).unwrap();
-        tree.symlink(b"d/link", NO_ATTRIBUTES, b"to/there").await.unwrap();
-        tree.file(b"d/big", NO_ATTRIBUTES, futures::stream::iter([Ok(Bytes::from(noise(600_000)))])).await.unwrap();
+        tree.symlink(b"d/link", NO_ATTRIBUTES, b"to/there")
+            .await
+            .unwrap();
+        tree.file(
+            b"d/big",
+            NO_ATTRIBUTES,
+            futures::stream::iter([Ok(Bytes::from(noise(600_000)))]),
+        )
+        .await
+        .unwrap();
         let root = tree.finish().await.unwrap().pop().unwrap().cid;
-        let at = |name: &str| DagPath { root, segments: vec![name.to_owned()] };
+        let at = |name: &str| DagPath {
+            root,
+            segments: vec![name.to_owned()],
+        };
         let mut text = String::new();
-        fixture.content.open(at("link")).await.unwrap().read_to_string(&mut text).await.unwrap();
+        fixture
+            .content
+            .open(at("link"))
+            .await
+            .unwrap()
+            .read_to_string(&mut text)
+            .await
+            .unwrap();
         assert_eq!(text, "to/there");
-        assert!(fixture.content.open(root).await.err().unwrap().to_string().contains("is a directory"));
-        assert_eq!(fixture.content.open(at("none")).await.err().unwrap().kind(), Kind::NotFound);
+        assert!(
+            fixture
+                .content
+                .open(root)
+                .await
+                .err()
+                .unwrap()
+                .to_string()
+                .contains("is a directory")
+        );
+        assert_eq!(
+            fixture.content.open(at("none")).await.err().unwrap().kind(),
+            Kind::NotFound
+        );
 
         let mut file = fixture.content.open(at("big")).await.unwrap();
-        let parts = fixture.content.repo().blocks().links(file.cid()).await.unwrap().unwrap();
-        let kept = fixture.content.repo().blocks().get(&parts[1]).await.unwrap().unwrap();
-        fixture.content.repo().blocks().remove(vec![parts[1]]).await.unwrap();
+        let parts = fixture
+            .content
+            .repo()
+            .blocks()
+            .links(file.cid())
+            .await
+            .unwrap()
+            .unwrap();
+        let kept = fixture
+            .content
+            .repo()
+            .blocks()
+            .get(&parts[1])
+            .await
+            .unwrap()
+            .unwrap();
+        fixture
+            .content
+            .repo()
+            .blocks()
+            .remove(vec![parts[1]])
+            .await
+            .unwrap();
         let mut out = Vec::new();
         let failed = file.read_to_end(&mut out).await.unwrap_err();
-        assert_eq!((failed.kind(), out.len()), (io::ErrorKind::NotFound, 262_144));
+        assert_eq!(
+            (failed.kind(), out.len()),
+            (io::ErrorKind::NotFound, 262_144)
+        );
         assert!(failed.get_ref().unwrap().is::<ContentError>());
         // With the block back, reading continues at the same position.
         let block = crate::base::Block::verify(parts[1], kept).unwrap();
-        fixture.content.repo().blocks().put(vec![crate::base::LinkedBlock { block, links: vec![] }]).await.unwrap();
+        fixture
+            .content
+            .repo()
+            .blocks()
+            .put(vec![crate::base::LinkedBlock {
+                block,
+                links: vec![],
+            }])
+            .await
+            .unwrap();
         file.read_to_end(&mut out).await.unwrap();
         assert!(out == noise(600_000));
     }

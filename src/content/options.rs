@@ -70,14 +70,23 @@ impl AddOptions {
     /// The attributes to record for a folder with the attributes `found`.
     pub fn attributes(&self, found: &Attributes) -> Attributes {
         let mode = self.set.mode.or(found.mode.filter(|_| self.preserve_mode));
-        let mtime = self.set.mtime.or(found.mtime.filter(|_| self.preserve_mtime));
-        Attributes { mode: mode.map(|mode| mode & 0o7777), mtime }
+        let mtime = self
+            .set
+            .mtime
+            .or(found.mtime.filter(|_| self.preserve_mtime));
+        Attributes {
+            mode: mode.map(|mode| mode & 0o7777),
+            mtime,
+        }
     }
 
     /// As [`AddOptions::attributes`] for a file, where a mode of 0 is not recorded, as in Kubo.
     pub fn file_attributes(&self, found: &Attributes) -> Attributes {
         let kept = self.attributes(found);
-        Attributes { mode: kept.mode.filter(|mode| *mode != 0), ..kept }
+        Attributes {
+            mode: kept.mode.filter(|mode| *mode != 0),
+            ..kept
+        }
     }
 }
 

@@ -23,7 +23,10 @@ impl Content {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
         let parts = parts::cut(&node, &links, part_bytes);
 
-        let manifests = parts.iter().filter_map(|part| parts::manifest(&node, &links, part)).collect();
+        let manifests = parts
+            .iter()
+            .filter_map(|part| parts::manifest(&node, &links, part))
+            .collect();
         match self.store_manifests(manifests).await {
             // The holders of the parts can build them too.
             Err(error) if error.is_full() => Ok(parts),
@@ -34,13 +37,17 @@ impl Content {
     /// Builds the manifest of a part from its node, so that no copy depends on the member that has cut it.
     pub(crate) async fn build_manifest(&self, node: Cid, part: Part) -> Result<(), ContentError> {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
-        self.store_manifests(Vec::from_iter(parts::manifest(&node, &links, &part))).await
+        self.store_manifests(Vec::from_iter(parts::manifest(&node, &links, &part)))
+            .await
     }
 
     /// Reads a block in such a way that it keeps nothing below it from being reclaimed.
     async fn block_alone(&self, node: &Cid) -> Result<Bytes, ContentError> {
         let alone = parts::block_alone(node);
-        self.for_purpose(Purpose::Cluster).source(alone).get(&alone).await
+        self.for_purpose(Purpose::Cluster)
+            .source(alone)
+            .get(&alone)
+            .await
     }
 
     async fn store_manifests(&self, manifests: Vec<Block>) -> Result<(), ContentError> {
@@ -61,14 +68,22 @@ impl Content {
 
     async fn list_released(&self, roots: &[Cid]) -> Result<(), ContentError> {
         for root in roots {
-            self.repo.pins().list_root(RootList::Released, *root, RootState::Normal).await?;
+            self.repo
+                .pins()
+                .list_root(RootList::Released, *root, RootState::Normal)
+                .await?;
         }
         Ok(())
     }
 
     /// The files and folders below `root` with data in a part. `route` has the parts from the root down to that one, and
     /// `holders` may have it. Where a block cannot be read, the folder above it is named.
-    pub(crate) async fn paths_in_part(&self, root: Cid, route: &[Part], holders: &[PeerId]) -> Vec<String> {
+    pub(crate) async fn paths_in_part(
+        &self,
+        root: Cid,
+        route: &[Part],
+        holders: &[PeerId],
+    ) -> Vec<String> {
         let mut node = root;
         let mut path = String::new();
         // The links of `node` that the route has narrowed down to: their first position, and their number.
@@ -82,7 +97,9 @@ impl Content {
                 continue;
             }
 
-            let Some((kind, links)) = self.named_links(&node).await else { return vec![shown(path)] };
+            let Some((kind, links)) = self.named_links(&node).await else {
+                return vec![shown(path)];
+            };
             match links.get(first).filter(|link| !link.name.is_empty()) {
                 Some(link) => path = joined(&path, &link.name),
                 // The entries of a shard are named below.
@@ -105,8 +122,17 @@ impl Content {
     }
 
     /// The entries below some links of a directory; `None` if it is none, or they cannot all be read.
-    async fn names_in(&self, node: Cid, first: usize, count: usize, holders: &[PeerId]) -> Option<Vec<Vec<u8>>> {
-        let (DataType::Directory | DataType::HamtShard, links) = self.named_links(&node).await? else { return None };
+    async fn names_in(
+        &self,
+        node: Cid,
+        first: usize,
+        count: usize,
+        holders: &[PeerId],
+    ) -> Option<Vec<Vec<u8>>> {
+        let (DataType::Directory | DataType::HamtShard, links) = self.named_links(&node).await?
+        else {
+            return None;
+        };
         let mut pending: Vec<PbLink> = links.into_iter().skip(first).take(count).collect();
         let mut names = Vec::new();
         let mut shards = 0;
@@ -121,7 +147,9 @@ impl Content {
             if shards > MAX_SHARDS {
                 return None;
             }
-            holders.iter().for_each(|holder| self.hint(&parts::block_alone(&link.cid), *holder));
+            holders
+                .iter()
+                .for_each(|holder| self.hint(&parts::block_alone(&link.cid), *holder));
             pending.extend(self.named_links(&link.cid).await?.1);
         }
         Some(names)
@@ -133,7 +161,8 @@ impl Content {
             return Some((DataType::Raw, Vec::new()));
         }
 
-        let PbNode { mut links, data } = PbNode::decode_shared(&self.block_alone(node).await.ok()?).ok()?;
+        let PbNode { mut links, data } =
+            PbNode::decode_shared(&self.block_alone(node).await.ok()?).ok()?;
         let message = UnixFs::decode(&data?).ok()?;
         if message.kind == DataType::HamtShard {
             let digits = hamt::slot_digits(message.fanout.filter(|fanout| *fanout > 1)? as usize);

@@ -18,7 +18,9 @@ type BadBlock = (Cid, String);
 
 impl Content {
     /// Checks the recursive pins and the roots of other lasting holds, one by one. Shared blocks are read once.
-    pub fn check_pins(&self) -> impl Stream<Item = Result<PinCheck, ContentError>> + Send + Unpin + 'static {
+    pub fn check_pins(
+        &self,
+    ) -> impl Stream<Item = Result<PinCheck, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(16, move |sender| async move {
             content.repo.blocks().check_archive().await;
@@ -26,7 +28,10 @@ impl Content {
             let mut checked = DagSearch::new(MAX_BAD_BLOCKS);
             let mut pages = content.kept_roots();
             while let Some(page) = pages.try_next().await? {
-                for pin in page.into_iter().filter(|pin| pin.kind == PinKind::Recursive) {
+                for pin in page
+                    .into_iter()
+                    .filter(|pin| pin.kind == PinKind::Recursive)
+                {
                     let check = content.check_dag(pin.cid, &mut checked).await?;
                     sender.send(Ok(check)).await.map_err(stream_closed)?;
                 }
@@ -51,10 +56,18 @@ impl Content {
         })
     }
 
-    async fn check_dag(&self, root: Cid, checked: &mut DagSearch<BadBlock>) -> Result<PinCheck, ContentError> {
+    async fn check_dag(
+        &self,
+        root: Cid,
+        checked: &mut DagSearch<BadBlock>,
+    ) -> Result<PinCheck, ContentError> {
         let source = self.source(root).offline();
         let bad = checked.below(root, |cid| check_block(&source, cid)).await?;
-        Ok(PinCheck { cid: root, ok: bad.is_empty(), bad })
+        Ok(PinCheck {
+            cid: root,
+            ok: bad.is_empty(),
+            bad,
+        })
     }
 }
 
@@ -66,14 +79,19 @@ async fn check_block(source: &BlockSource, cid: Cid) -> Result<Inspected<BadBloc
     source.blocks.is_in_doubt(&cid).await?;
     let bytes = match source.get_uncached(&cid).await {
         Ok(bytes) => bytes,
-        Err(ContentError::NotFoundOffline { .. }) => return Ok(bad("the block is missing or damaged".into())),
-        Err(error) if matches!(error.kind(), Kind::Corrupt | Kind::Invalid) => return Ok(bad(error.to_string())),
+        Err(ContentError::NotFoundOffline { .. }) => {
+            return Ok(bad("the block is missing or damaged".into()));
+        }
+        Err(error) if matches!(error.kind(), Kind::Corrupt | Kind::Invalid) => {
+            return Ok(bad(error.to_string()));
+        }
         Err(error) if source.blocks.is_broken(&cid) => return Ok(bad(error.to_string())),
         Err(error) => return Err(error),
     };
 
     Ok(match Block::verify(cid, bytes) {
-        Ok(block) => dag::links(&cid, block.data()).map_or_else(|error| bad(error.to_string()), Inspected::Links),
+        Ok(block) => dag::links(&cid, block.data())
+            .map_or_else(|error| bad(error.to_string()), Inspected::Links),
         Err(error) => bad(error.to_string()),
     })
 }

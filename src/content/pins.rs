@@ -63,8 +63,14 @@ impl PinProgress {
 
 impl Content {
     /// Fetches missing blocks, syncs them, then records the pin. True when the pin is new or its kind changed.
-    pub async fn pin(&self, cid: &Cid, kind: PinKind, name: Option<String>) -> Result<bool, ContentError> {
-        self.pin_watched(cid, kind, name, &PinProgress::default()).await
+    pub async fn pin(
+        &self,
+        cid: &Cid,
+        kind: PinKind,
+        name: Option<String>,
+    ) -> Result<bool, ContentError> {
+        self.pin_watched(cid, kind, name, &PinProgress::default())
+            .await
     }
 
     /// As [`Content::pin`], counting in `progress`. After an interruption only the missing blocks are fetched, unless
@@ -91,8 +97,16 @@ impl Content {
     /// Moves the recursive pin of `from`, with its name, to `to`, and fetches the blocks that differ. `unpin` removes
     /// the old pin.
     pub async fn update_pin(&self, from: &Cid, to: &Cid, unpin: bool) -> Result<(), ContentError> {
-        if self.repo.pins().get(from)?.is_none_or(|pin| pin.kind != PinKind::Recursive) {
-            return Err(StoreError::UpdateFrom { cid: from.to_string() }.into());
+        if self
+            .repo
+            .pins()
+            .get(from)?
+            .is_none_or(|pin| pin.kind != PinKind::Recursive)
+        {
+            return Err(StoreError::UpdateFrom {
+                cid: from.to_string(),
+            }
+            .into());
         }
         let _kept = (self.repo.pins().under_way(to), self.repo.blocks().adding());
         // A tier may have lost blocks of the old DAG.
@@ -124,7 +138,9 @@ impl Content {
         let (source, mut block) = (self.source(*cid), *cid);
         for _ in 0..SAMPLED_DEPTH {
             source.claim(&block).await?;
-            let Some(last) = source.links(&block).await?.pop() else { break };
+            let Some(last) = source.links(&block).await?.pop() else {
+                break;
+            };
             block = last;
         }
         Ok(block != *cid)
@@ -133,14 +149,19 @@ impl Content {
     /// What to tell a user who unpins a CID that has no pin.
     async fn unpinned_hint(&self, cid: Cid) -> Result<&'static str, ContentError> {
         let holds = self.holds_on(cid).await?;
-        Ok(if holds.iter().any(|hold| hold.owner.kind == OwnerKind::ClusterCopy) {
-            "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
+        Ok(
+            if holds
+                .iter()
+                .any(|hold| hold.owner.kind == OwnerKind::ClusterCopy)
+            {
+                "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
              'ipfs-kit cluster pin rm' removes from all members"
-        } else if holds.is_empty() {
-            "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what"
-        } else {
-            "is not pinned or pinned indirectly; 'ipfs-kit why' shows what keeps it"
-        })
+            } else if holds.is_empty() {
+                "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what"
+            } else {
+                "is not pinned or pinned indirectly; 'ipfs-kit why' shows what keeps it"
+            },
+        )
     }
 
     /// Removes a pin of this kind, or of any kind.
@@ -149,14 +170,25 @@ impl Content {
     }
 
     /// Removes all these pins, or none when one of them does not exist with this kind.
-    pub async fn unpin_all(&self, cids: Vec<Cid>, kind: Option<PinKind>) -> Result<(), ContentError> {
-        let Some(cid) = self.repo.pins().remove_all(cids, kind).await? else { return Ok(()) };
+    pub async fn unpin_all(
+        &self,
+        cids: Vec<Cid>,
+        kind: Option<PinKind>,
+    ) -> Result<(), ContentError> {
+        let Some(cid) = self.repo.pins().remove_all(cids, kind).await? else {
+            return Ok(());
+        };
         let hint = match self.repo.pins().get(&cid)? {
-            Some(pin) if pin.kind == PinKind::Recursive => "is pinned recursively, and only direct pins were to go",
+            Some(pin) if pin.kind == PinKind::Recursive => {
+                "is pinned recursively, and only direct pins were to go"
+            }
             Some(_) => "is not pinned recursively; it is pinned directly",
             None => self.unpinned_hint(cid).await?,
         };
-        Err(ContentError::NotPinned { cid: Box::new(cid), hint })
+        Err(ContentError::NotPinned {
+            cid: Box::new(cid),
+            hint,
+        })
     }
 
     /// Streams the pins. Indirect ones are found by walking the recursive ones locally; each CID is listed once.
@@ -174,7 +206,9 @@ impl Content {
                         seen.insert(&pin.cid);
                     }
                     let entry = PinEntry::from(pin);
-                    if matches!(filter, PinFilter::All | PinFilter::Roots) || filter == PinFilter::Only(entry.kind) {
+                    if matches!(filter, PinFilter::All | PinFilter::Roots)
+                        || filter == PinFilter::Only(entry.kind)
+                    {
                         sender.send(Ok(entry)).await.map_err(stream_closed)?;
                     }
                 }
@@ -193,23 +227,35 @@ impl Content {
     }
 
     /// Indirect pins: each CID below a recursive pin once, with the first such pin.
-    fn indirect_pins(&self) -> impl Stream<Item = Result<PinEntry, ContentError>> + Send + Unpin + 'static {
+    fn indirect_pins(
+        &self,
+    ) -> impl Stream<Item = Result<PinEntry, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(256, move |sender| async move {
             let mut listed = CidSet::default();
             let mut walk = StoredBlocks::new(&content).through_broken();
             let mut pin_pages = content.pin_pages();
             while let Some(page) = pin_pages.try_next().await? {
-                for pin in page.into_iter().filter(|pin| pin.kind == PinKind::Recursive) {
+                for pin in page
+                    .into_iter()
+                    .filter(|pin| pin.kind == PinKind::Recursive)
+                {
                     walk.add_root(pin.cid);
                     while let Some(mut block) = walk.next().await? {
                         if block.size.is_none() {
-                            return Err(ContentError::NotFoundOffline { cid: Box::new(block.cid) });
+                            return Err(ContentError::NotFoundOffline {
+                                cid: Box::new(block.cid),
+                            });
                         }
 
                         block.links.retain(|link| listed.insert(link));
                         for cid in block.links {
-                            let entry = PinEntry { cid, kind: PinType::Indirect, name: None, via: Some(pin.cid) };
+                            let entry = PinEntry {
+                                cid,
+                                kind: PinType::Indirect,
+                                name: None,
+                                via: Some(pin.cid),
+                            };
                             sender.send(Ok(entry)).await.map_err(stream_closed)?;
                         }
                     }
@@ -239,14 +285,20 @@ impl Content {
     }
 
     /// The pin of each CID, in order; `None` when no pin of it matches `filter`.
-    pub async fn pinned_as(&self, cids: &[Cid], filter: PinFilter) -> Result<Vec<Option<PinEntry>>, ContentError> {
+    pub async fn pinned_as(
+        &self,
+        cids: &[Cid],
+        filter: PinFilter,
+    ) -> Result<Vec<Option<PinEntry>>, ContentError> {
         let wanted = |kind| filter == PinFilter::All || filter == PinFilter::Only(kind);
         let mut found = Vec::with_capacity(cids.len());
         let mut missing: HashMap<Cid, Option<PinEntry>> = HashMap::new();
         for cid in cids {
             let root = self.pinned(cid)?;
             // A recursively pinned CID never counts as indirect, even below another pin.
-            let recursive = root.as_ref().is_some_and(|pin| pin.kind == PinType::Recursive);
+            let recursive = root
+                .as_ref()
+                .is_some_and(|pin| pin.kind == PinType::Recursive);
             let root = root.filter(|pin| wanted(pin.kind) || filter == PinFilter::Roots);
             if root.is_none() && !recursive && wanted(PinType::Indirect) {
                 missing.insert(*cid, None);
@@ -265,13 +317,21 @@ impl Content {
                 }
             }
         }
-        Ok(found.into_iter().zip(cids).map(|(root, cid)| root.or_else(|| missing.get(cid)?.clone())).collect())
+        Ok(found
+            .into_iter()
+            .zip(cids)
+            .map(|(root, cid)| root.or_else(|| missing.get(cid)?.clone()))
+            .collect())
     }
 
     /// Whether the whole DAG is stored locally, without asking the network.
     pub async fn holds(&self, cid: &Cid) -> Result<bool, ContentError> {
         // A recursive pin is recorded only after all blocks below it are durable.
-        let is_pinned = self.repo.pins().get(cid)?.is_some_and(|pin| pin.kind == PinKind::Recursive);
+        let is_pinned = self
+            .repo
+            .pins()
+            .get(cid)?
+            .is_some_and(|pin| pin.kind == PinKind::Recursive);
         if is_pinned && !self.repo.blocks().has_broken() {
             return Ok(true);
         }
@@ -293,7 +353,10 @@ impl Content {
         let pin_pages = stream::try_unfold(None, move |coming: Option<JoinHandle<_>>| {
             let read = read.clone();
             async move {
-                let page = coming.unwrap_or_else(|| read(None)).await.map_err(ContentError::joined)??;
+                let page = coming
+                    .unwrap_or_else(|| read(None))
+                    .await
+                    .map_err(ContentError::joined)??;
                 let next = page.last().map(|last| read(Some(last.cid)));
                 Ok(next.map(|next| (page, Some(next))))
             }
@@ -308,7 +371,12 @@ impl From<Pin> for PinEntry {
             PinKind::Recursive => PinType::Recursive,
             PinKind::Direct => PinType::Direct,
         };
-        PinEntry { cid: pin.cid, kind, name: pin.name, via: None }
+        PinEntry {
+            cid: pin.cid,
+            kind,
+            name: pin.name,
+            via: None,
+        }
     }
 }
 
@@ -320,10 +388,18 @@ pub(super) async fn fetch_all(
     base: Option<Cid>,
     progress: &PinProgress,
 ) -> Result<(), ContentError> {
-    let visit = |cid: Cid, FetchNote { base, declared_size }| async move {
+    let visit = |cid: Cid,
+                 FetchNote {
+                     base,
+                     declared_size,
+                 }| async move {
         let bytes = source.claim_sized(&cid, declared_size).await?;
         let links = source.links(&cid).await?;
-        let sizes = if links.is_empty() { HashMap::new() } else { source.declared_sizes(&cid).await? };
+        let sizes = if links.is_empty() {
+            HashMap::new()
+        } else {
+            source.declared_sizes(&cid).await?
+        };
         let before = match &base {
             Some(base) => source.clone().offline().links(base).await?,
             None => Vec::new(),
@@ -333,17 +409,35 @@ pub(super) async fn fetch_all(
     };
 
     let mut walk = LinkWalk::new(Repeats::SkipQueued);
-    walk.add_root(root, FetchNote { base: base.map(Box::new), declared_size: None });
+    walk.add_root(
+        root,
+        FetchNote {
+            base: base.map(Box::new),
+            declared_size: None,
+        },
+    );
     let mut running = FuturesUnordered::new();
     let mut since_yield = 0;
     loop {
         let window = fetch_window(progress.blocks(), progress.bytes(), source.rate());
-        let Some(visited) = walk.next_finished(&mut running, window, visit).await else { return Ok(()) };
+        let Some(visited) = walk.next_finished(&mut running, window, visit).await else {
+            return Ok(());
+        };
         let (links, sizes) = visited?;
         since_yield += links.len();
 
-        let note = |(cid, base)| (cid, FetchNote { base, declared_size: sizes.get(&cid).copied() });
-        walk.follow_some(links.into_iter().map(note), |links| claim_leaves(source, links, progress))?;
+        let note = |(cid, base)| {
+            (
+                cid,
+                FetchNote {
+                    base,
+                    declared_size: sizes.get(&cid).copied(),
+                },
+            )
+        };
+        walk.follow_some(links.into_iter().map(note), |links| {
+            claim_leaves(source, links, progress)
+        })?;
 
         if since_yield >= LEAVES_PER_YIELD {
             since_yield = 0;
@@ -368,7 +462,10 @@ fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progres
             size.take_if(|_| source.blocks.is_archived(cid));
         }
     }
-    sizes.iter().flatten().for_each(|bytes| progress.count(u64::from(*bytes)));
+    sizes
+        .iter()
+        .flatten()
+        .for_each(|bytes| progress.count(u64::from(*bytes)));
 
     let mut sizes = sizes.into_iter();
     links.retain(|_| sizes.next().flatten().is_none());
@@ -388,7 +485,15 @@ fn changed(links: Vec<Cid>, before: Vec<Cid>) -> Vec<(Cid, Option<Box<Cid>>)> {
         return links.into_iter().map(|cid| (cid, None)).collect();
     }
     let old: HashSet<&Cid> = before.iter().collect();
-    let kept: HashSet<Cid> = links.iter().filter(|cid| old.contains(cid)).copied().collect();
+    let kept: HashSet<Cid> = links
+        .iter()
+        .filter(|cid| old.contains(cid))
+        .copied()
+        .collect();
     let mut removed = before.iter().filter(|cid| !kept.contains(cid)).copied();
-    links.into_iter().filter(|cid| !kept.contains(cid)).map(|cid| (cid, removed.next().map(Box::new))).collect()
+    links
+        .into_iter()
+        .filter(|cid| !kept.contains(cid))
+        .map(|cid| (cid, removed.next().map(Box::new)))
+        .collect()
 }

@@ -31,7 +31,10 @@ impl Purpose {
 
 impl Content {
     pub(crate) fn for_purpose(&self, purpose: Purpose) -> Self {
-        Content { purpose, ..self.clone() }
+        Content {
+            purpose,
+            ..self.clone()
+        }
     }
 
     /// Lists roots that were added without a pin or a hold. The caller still has its `AddGuard`.

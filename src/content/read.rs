@@ -50,7 +50,10 @@ pub(super) async fn send_file<T>(
     let mut coming = FuturesUnordered::new();
     let get = |cid: Cid| async move { (cid, source.get(&cid).await) };
     let request = |reader: &mut FileReader, coming: &FuturesUnordered<_>| {
-        reader.needs().into_iter().for_each(|cid| coming.push(get(cid)));
+        reader
+            .needs()
+            .into_iter()
+            .for_each(|cid| coming.push(get(cid)));
     };
     if let Some(bytes) = bytes {
         reader.needs();
@@ -63,7 +66,9 @@ pub(super) async fn send_file<T>(
         while let Some(bytes) = reader.next_bytes() {
             sender.send(Ok(wrap(bytes))).await.map_err(stream_closed)?;
         }
-        let Some(next) = reader.next_wanted() else { return Ok(()) };
+        let Some(next) = reader.next_wanted() else {
+            return Ok(());
+        };
         if let Some(at) = failed.iter().position(|(cid, _)| *cid == next) {
             return Err(failed.swap_remove(at).1);
         }
@@ -72,7 +77,11 @@ pub(super) async fn send_file<T>(
         match coming.next().await {
             Some((cid, Ok(bytes))) => reader.feed(&cid, &bytes)?,
             Some((cid, Err(error))) => failed.push((cid, error)),
-            None => return Err(ContentError::Internal { what: format!("nothing is asked for of {root}") }),
+            None => {
+                return Err(ContentError::Internal {
+                    what: format!("nothing is asked for of {root}"),
+                });
+            }
         }
     }
 }
@@ -87,19 +96,32 @@ impl Content {
     ) -> BoxStream<'static, Result<Bytes, ContentError>> {
         let (path, content) = (path.into(), self.clone());
         channel_stream(4, move |sender| async move {
-            content.open(path).await?.send_range(range.unwrap_or(0..u64::MAX), &sender).await
+            content
+                .open(path)
+                .await?
+                .send_range(range.unwrap_or(0..u64::MAX), &sender)
+                .await
         })
     }
 
     /// Reads a whole file into memory. Errors when it is longer than `limit` bytes.
-    pub async fn cat_all(&self, path: impl Into<DagPath>, limit: u64) -> Result<Bytes, ContentError> {
+    pub async fn cat_all(
+        &self,
+        path: impl Into<DagPath>,
+        limit: u64,
+    ) -> Result<Bytes, ContentError> {
         let mut stream = std::pin::pin!(self.cat(path, None));
         let mut out = Vec::new();
         while let Some(bytes) = stream.try_next().await? {
             out.extend_from_slice(&bytes);
             if out.len() as u64 > limit {
                 let count = out.len() as u64;
-                return Err(DagError::TooLarge { what: "bytes of a file to read at once", count, limit }.into());
+                return Err(DagError::TooLarge {
+                    what: "bytes of a file to read at once",
+                    count,
+                    limit,
+                }
+                .into());
             }
         }
         Ok(out.into())
@@ -130,16 +152,35 @@ impl Content {
         let source = self.source(path.root).caching();
         let cid = resolve(&source, path).await?;
         Ok(match node(&source, &cid, &source.get(&cid).await?).await? {
-            UnixFsNode::File(file) => Stat { cid, kind: EntryKind::File, size: file.size, links: file.children.len() },
-            UnixFsNode::Directory(entries) => Stat { cid, kind: EntryKind::Directory, size: 0, links: entries.len() },
-            UnixFsNode::Symlink(_) => Stat { cid, kind: EntryKind::Symlink, size: 0, links: 0 },
+            UnixFsNode::File(file) => Stat {
+                cid,
+                kind: EntryKind::File,
+                size: file.size,
+                links: file.children.len(),
+            },
+            UnixFsNode::Directory(entries) => Stat {
+                cid,
+                kind: EntryKind::Directory,
+                size: 0,
+                links: entries.len(),
+            },
+            UnixFsNode::Symlink(_) => Stat {
+                cid,
+                kind: EntryKind::Symlink,
+                size: 0,
+                links: 0,
+            },
         })
     }
 }
 
 /// Reads a node; the entries of a sharded directory are collected and sorted by name. An entry outside its hash's slot
 /// is an error, so no shard and no name counts twice.
-pub(super) async fn node(source: &BlockSource, cid: &Cid, bytes: &Bytes) -> Result<UnixFsNode, ContentError> {
+pub(super) async fn node(
+    source: &BlockSource,
+    cid: &Cid,
+    bytes: &Bytes,
+) -> Result<UnixFsNode, ContentError> {
     match UnixFsNode::decode(cid, bytes) {
         Err(DagError::Sharded { .. }) => {}
         decoded => return Ok(decoded?),
@@ -149,7 +190,12 @@ pub(super) async fn node(source: &BlockSource, cid: &Cid, bytes: &Bytes) -> Resu
     while let Some(entry) = found.try_next().await? {
         if list.len() == MAX_ENTRIES {
             let (count, limit) = (list.len() as u64 + 1, MAX_ENTRIES as u64);
-            return Err(DagError::TooLarge { what: "entries of a sharded directory", count, limit }.into());
+            return Err(DagError::TooLarge {
+                what: "entries of a sharded directory",
+                count,
+                limit,
+            }
+            .into());
         }
         list.push(entry);
     }
@@ -158,7 +204,10 @@ pub(super) async fn node(source: &BlockSource, cid: &Cid, bytes: &Bytes) -> Resu
 }
 
 /// Streams a directory's entries, for a sharded one in shard order.
-pub(super) fn list(source: &BlockSource, dir: Cid) -> BoxStream<'_, Result<DirEntry, ContentError>> {
+pub(super) fn list(
+    source: &BlockSource,
+    dir: Cid,
+) -> BoxStream<'_, Result<DirEntry, ContentError>> {
     let opened = async move {
         let bytes = source.get(&dir).await?;
         Ok::<_, ContentError>(match entries(&dir, &bytes) {
@@ -172,15 +221,34 @@ pub(super) fn list(source: &BlockSource, dir: Cid) -> BoxStream<'_, Result<DirEn
 type Entries = BoxStream<'static, Result<DirEntry, ContentError>>;
 
 /// The entries of the sharded directory with this root block.
-fn sharded_entries(source: &BlockSource, root: Cid, bytes: &Bytes) -> Result<Entries, ContentError> {
-    shard_entries(source.with_prefetch(root, Follow::Shards).into(), root, Shard::decode(&root, bytes)?, Vec::new())
+fn sharded_entries(
+    source: &BlockSource,
+    root: Cid,
+    bytes: &Bytes,
+) -> Result<Entries, ContentError> {
+    shard_entries(
+        source.with_prefetch(root, Follow::Shards).into(),
+        root,
+        Shard::decode(&root, bytes)?,
+        Vec::new(),
+    )
 }
 
 /// The entries of a shard and its subshards; `slots` is its position: the slot on each level.
-fn shard_entries(source: Arc<BlockSource>, cid: Cid, shard: Shard, slots: Vec<usize>) -> Result<Entries, ContentError> {
+fn shard_entries(
+    source: Arc<BlockSource>,
+    cid: Cid,
+    shard: Shard,
+    slots: Vec<usize>,
+) -> Result<Entries, ContentError> {
     if slots.len() as u64 >= MAX_SHARD_LEVELS {
         let (count, limit) = (slots.len() as u64 + 1, MAX_SHARD_LEVELS);
-        return Err(DagError::TooLarge { what: "levels of a sharded directory", count, limit }.into());
+        return Err(DagError::TooLarge {
+            what: "levels of a sharded directory",
+            count,
+            limit,
+        }
+        .into());
     }
     shard.check_places(&cid, &slots)?;
     let fanout = shard.fanout();
@@ -200,11 +268,19 @@ fn shard_entries(source: Arc<BlockSource>, cid: Cid, shard: Shard, slots: Vec<us
             shard_entries(source, cid, shard, slots)
         }
     };
-    Ok(stream::iter(shard.numbered()).map(open).buffered(CONCURRENT_SHARDS).try_flatten().boxed())
+    Ok(stream::iter(shard.numbered())
+        .map(open)
+        .buffered(CONCURRENT_SHARDS)
+        .try_flatten()
+        .boxed())
 }
 
 /// Looks up an entry by name; a sharded directory reads only the shards on the path of the name's hash.
-pub(super) async fn find(source: &BlockSource, dir: &Cid, name: &[u8]) -> Result<Option<Cid>, ContentError> {
+pub(super) async fn find(
+    source: &BlockSource,
+    dir: &Cid,
+    name: &[u8],
+) -> Result<Option<Cid>, ContentError> {
     let mut at = *dir;
     // Ends, as the hash has bits for a limited number of levels.
     for level in 0.. {

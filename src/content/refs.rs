@@ -70,13 +70,20 @@ impl Content {
         let read = move |sender: Sender<Reference>| async move {
             let mut seen = VisitedCids::default();
             for root in roots {
-                let source = content
-                    .source(root)
-                    .reading()
-                    .with_prefetch(root, options.max_depth.map_or(Follow::Links, Follow::Levels));
-                let mut walk = RefsWalk { source, sender: &sender, options, seen: &mut seen };
+                let source = content.source(root).reading().with_prefetch(
+                    root,
+                    options.max_depth.map_or(Follow::Links, Follow::Levels),
+                );
+                let mut walk = RefsWalk {
+                    source,
+                    sender: &sender,
+                    options,
+                    seen: &mut seen,
+                };
                 match walk.run(root).await {
-                    Err(error) if !sender.is_closed() => sender.send(Err(error)).await.map_err(stream_closed)?,
+                    Err(error) if !sender.is_closed() => {
+                        sender.send(Err(error)).await.map_err(stream_closed)?
+                    }
                     ended => ended?,
                 }
             }
@@ -86,7 +93,9 @@ impl Content {
     }
 
     /// The CIDs of all blocks stored here.
-    pub fn local_refs(&self) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
+    pub fn local_refs(
+        &self,
+    ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
         let blocks = self.repo.blocks().clone();
         channel_stream(PAGE, move |sender| async move {
             let mut at = Some(Cursor::default());
@@ -166,7 +175,10 @@ impl RefsWalk<'_> {
 
             path.truncate(depth as usize);
             if listed && let Some(&from) = path.last() {
-                self.sender.send(Ok(Reference { from, to, name })).await.map_err(stream_closed)?;
+                self.sender
+                    .send(Ok(Reference { from, to, name }))
+                    .await
+                    .map_err(stream_closed)?;
             }
             if deeper {
                 path.push(to);
@@ -193,10 +205,17 @@ impl RefsWalk<'_> {
 
     fn read_ahead(&self, walk: &mut LinkWalk<Link>, depth: u32) {
         // Deep levels request fewer blocks, as the levels above have requested theirs.
-        let ahead = if depth > AHEAD_LEVELS { 0 } else { (AHEAD >> depth).max(2) - 1 };
+        let ahead = if depth > AHEAD_LEVELS {
+            0
+        } else {
+            (AHEAD >> depth).max(2) - 1
+        };
         let deeper = self.options.max_depth.is_none_or(|max| depth < max);
-        for (cid, link) in walk.upcoming(ahead, |link| link.depth == depth && link.below.is_none()) {
-            let known = self.options.unique && self.options.max_depth.is_none() && self.seen.seen.contains(cid);
+        for (cid, link) in walk.upcoming(ahead, |link| link.depth == depth && link.below.is_none())
+        {
+            let known = self.options.unique
+                && self.options.max_depth.is_none()
+                && self.seen.seen.contains(cid);
             if !known {
                 link.below = Some(self.request_links(*cid, deeper));
             }
@@ -205,19 +224,40 @@ impl RefsWalk<'_> {
 }
 
 fn at_depth(links: Links, depth: u32) -> impl Iterator<Item = (Cid, Link)> {
-    links.into_iter().map(move |(cid, name)| (cid, Link { name, depth, below: None }))
+    links.into_iter().map(move |(cid, name)| {
+        (
+            cid,
+            Link {
+                name,
+                depth,
+                below: None,
+            },
+        )
+    })
 }
 
 async fn links(source: BlockSource, cid: Cid, names: bool) -> Result<Links, ContentError> {
     if !names {
-        return Ok(source.links(&cid).await?.into_iter().map(|cid| (cid, Vec::new())).collect());
+        return Ok(source
+            .links(&cid)
+            .await?
+            .into_iter()
+            .map(|cid| (cid, Vec::new()))
+            .collect());
     }
     named(&cid, &source.get(&cid).await?)
 }
 
 fn named(cid: &Cid, bytes: &Bytes) -> Result<Links, ContentError> {
     if Codec::from(cid.codec()) != Codec::DagPb {
-        return Ok(dag::links(cid, bytes)?.into_iter().map(|cid| (cid, Vec::new())).collect());
+        return Ok(dag::links(cid, bytes)?
+            .into_iter()
+            .map(|cid| (cid, Vec::new()))
+            .collect());
     }
-    Ok(pb::PbNode::decode_shared(bytes)?.links.into_iter().map(|link| (link.cid, link.name)).collect())
+    Ok(pb::PbNode::decode_shared(bytes)?
+        .links
+        .into_iter()
+        .map(|link| (link.cid, link.name))
+        .collect())
 }

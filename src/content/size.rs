@@ -21,7 +21,11 @@ impl Content {
     }
 
     /// As [`Content::fetch_counted`], but a member of a cluster stores nothing.
-    pub(crate) async fn read_counted(&self, root: Cid, progress: &PinProgress) -> Result<(), ContentError> {
+    pub(crate) async fn read_counted(
+        &self,
+        root: Cid,
+        progress: &PinProgress,
+    ) -> Result<(), ContentError> {
         let source = &self.for_purpose(Purpose::Job).source(root).reading();
         let visit = |cid: Cid, ()| async move {
             if let Some(size) = source.blocks.size(&cid).await? {
@@ -38,14 +42,20 @@ impl Content {
         let mut running = FuturesUnordered::new();
         loop {
             let window = fetch_window(progress.blocks(), progress.bytes(), None);
-            let Some(links) = walk.next_finished(&mut running, window, visit).await else { return Ok(()) };
+            let Some(links) = walk.next_finished(&mut running, window, visit).await else {
+                return Ok(());
+            };
             walk.follow(&links?)?;
             tokio::task::consume_budget().await;
         }
     }
 
     /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage collection.
-    pub(crate) async fn fetch_counted(&self, root: &Cid, progress: &PinProgress) -> Result<(), ContentError> {
+    pub(crate) async fn fetch_counted(
+        &self,
+        root: &Cid,
+        progress: &PinProgress,
+    ) -> Result<(), ContentError> {
         fetch_all(&self.source(*root), *root, None, progress).await?;
         if self.syncs {
             self.repo.blocks().sync().await?;

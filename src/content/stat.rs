@@ -40,7 +40,8 @@ impl Content {
         let block_size = bytes.len() as u64;
         let mut stat = NodeStat {
             cid,
-            codec: names::codec(cid.codec()).map_or_else(|| format!("0x{:x}", cid.codec()), str::to_owned),
+            codec: names::codec(cid.codec())
+                .map_or_else(|| format!("0x{:x}", cid.codec()), str::to_owned),
             kind: EntryKind::Unknown,
             block_size,
             links: 0,
@@ -52,9 +53,16 @@ impl Content {
             Codec::DagPb => {
                 let node = PbNode::decode_shared(&bytes)?;
                 stat.links = node.links.len() as u64;
-                let below = node.links.iter().fold(0u64, |sum, link| sum.saturating_add(link.tsize));
+                let below = node
+                    .links
+                    .iter()
+                    .fold(0u64, |sum, link| sum.saturating_add(link.tsize));
                 stat.cumulative_size = Some(below.saturating_add(block_size));
-                if let Some(unixfs) = node.data.as_ref().and_then(|data| UnixFs::decode(data).ok()) {
+                if let Some(unixfs) = node
+                    .data
+                    .as_ref()
+                    .and_then(|data| UnixFs::decode(data).ok())
+                {
                     (stat.kind, stat.size) = match unixfs.kind {
                         DataType::File | DataType::Raw => (EntryKind::File, Some(unixfs.size())),
                         DataType::Directory | DataType::HamtShard => (EntryKind::Directory, None),

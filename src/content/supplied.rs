@@ -40,21 +40,33 @@ impl Content {
             } else if !blocks.has(root).await? {
                 answers.push(false);
             } else {
-                answers.push(match fetch_all(&source, *root, None, &PinProgress::default()).await {
-                    Ok(()) => true,
-                    Err(ContentError::NotFoundOffline { .. } | ContentError::NotStored { .. }) => false,
-                    Err(error) => return Err(error),
-                });
+                answers.push(
+                    match fetch_all(&source, *root, None, &PinProgress::default()).await {
+                        Ok(()) => true,
+                        Err(
+                            ContentError::NotFoundOffline { .. } | ContentError::NotStored { .. },
+                        ) => false,
+                        Err(error) => return Err(error),
+                    },
+                );
             }
         }
         Ok(answers)
     }
 
     /// Fetches DAGs from the providers of `origin`, without patience.
-    pub(crate) async fn fetch_below(&self, origin: Cid, roots: Vec<Cid>) -> Result<(), ContentError> {
+    pub(crate) async fn fetch_below(
+        &self,
+        origin: Cid,
+        roots: Vec<Cid>,
+    ) -> Result<(), ContentError> {
         let source = &self.unlisted_source(origin);
-        let fetch = |root: Cid| async move { fetch_all(source, root, None, &PinProgress::default()).await };
-        stream::iter(roots).map(Ok).try_for_each_concurrent(CONCURRENT_DAGS, fetch).await
+        let fetch =
+            |root: Cid| async move { fetch_all(source, root, None, &PinProgress::default()).await };
+        stream::iter(roots)
+            .map(Ok)
+            .try_for_each_concurrent(CONCURRENT_DAGS, fetch)
+            .await
     }
 
     /// As [`Content::fetch_below`], for one block, which is reclaimed later.
@@ -73,19 +85,30 @@ impl Content {
         car: BoxStream<'static, io::Result<Bytes>>,
     ) -> BoxStream<'_, Result<Vec<LinkedBlock>, ContentError>> {
         let verified = batches(car).map_ok(move |batch| async move {
-            batch.sections.iter().try_for_each(|section| self.check_supplied_size(section.data.len()))?;
-            spawn_blocking(move || verify_sections(batch.sections, batch.after)).await.map_err(ContentError::joined)?
+            batch
+                .sections
+                .iter()
+                .try_for_each(|section| self.check_supplied_size(section.data.len()))?;
+            spawn_blocking(move || verify_sections(batch.sections, batch.after))
+                .await
+                .map_err(ContentError::joined)?
         });
         verified.try_buffered(CONCURRENT_BATCHES).boxed()
     }
 
     /// Ends as an add does: makes a complete DAG durable, pins or lists its root, and announces it.
-    pub(crate) async fn commit_supplied(&self, root: Cid, options: &AddOptions) -> Result<(), ContentError> {
+    pub(crate) async fn commit_supplied(
+        &self,
+        root: Cid,
+        options: &AddOptions,
+    ) -> Result<(), ContentError> {
         self.repo.blocks().sync().await?;
         self.pin_or_hold(&root, options).await
     }
 
     fn unlisted_source(&self, origin: Cid) -> BlockSource {
-        self.with_timeout(FETCH_TIMEOUT).source(origin).listing_in(self.repo.pins(), None)
+        self.with_timeout(FETCH_TIMEOUT)
+            .source(origin)
+            .listing_in(self.repo.pins(), None)
     }
 }

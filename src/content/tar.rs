@@ -32,8 +32,10 @@ impl Content {
         metadata: TarMetadata,
     ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static {
         let events = self.walk(root);
-        let mut writer =
-            TarWriter { now: (time::unix_ms() / 1000) as i64, ..TarWriter::new(name.as_bytes(), metadata) };
+        let mut writer = TarWriter {
+            now: (time::unix_ms() / 1000) as i64,
+            ..TarWriter::new(name.as_bytes(), metadata)
+        };
         channel_stream(4, move |sender| async move {
             let mut events = std::pin::pin!(events);
             let mut out = BytesMut::new();
@@ -42,7 +44,10 @@ impl Content {
                     Some(event) => event,
                     // Flushes the buffer while the next event waits for the network.
                     None if !out.is_empty() => {
-                        sender.send(Ok(out.split().freeze())).await.map_err(stream_closed)?;
+                        sender
+                            .send(Ok(out.split().freeze()))
+                            .await
+                            .map_err(stream_closed)?;
                         continue;
                     }
                     None => events.next().await,
@@ -50,11 +55,17 @@ impl Content {
                 let Some(event) = event else { break };
                 if let Some(data) = writer.write(event?, &mut out) {
                     if !out.is_empty() {
-                        sender.send(Ok(out.split().freeze())).await.map_err(stream_closed)?;
+                        sender
+                            .send(Ok(out.split().freeze()))
+                            .await
+                            .map_err(stream_closed)?;
                     }
                     sender.send(Ok(data)).await.map_err(stream_closed)?;
                 } else if out.len() >= PIECE_BYTES {
-                    sender.send(Ok(out.split().freeze())).await.map_err(stream_closed)?;
+                    sender
+                        .send(Ok(out.split().freeze()))
+                        .await
+                        .map_err(stream_closed)?;
                 }
             }
             writer.finish(&mut out);
@@ -90,7 +101,13 @@ impl TarWriter {
     /// A writer whose paths all begin with `root`. Its default time is 0.
     pub fn new(root: &[u8], metadata: TarMetadata) -> Self {
         let attributes = Attributes::default();
-        TarWriter { root: root.to_vec(), padding: 0, attributes, now: 0, metadata }
+        TarWriter {
+            root: root.to_vec(),
+            padding: 0,
+            attributes,
+            now: 0,
+            metadata,
+        }
     }
 
     /// Appends one event. Large data is returned instead; the caller sends it after `out`.
@@ -110,8 +127,15 @@ impl TarWriter {
             TreeEvent::Symlink { path, target } => (path, b'2', 0, target, 0o777),
         };
         let Attributes { mode, mtime } = std::mem::take(&mut self.attributes);
-        let default_mode = if self.metadata == TarMetadata::Recorded { 0 } else { default_mode };
-        let mode = mode.map(|mode| mode & 0o7777).filter(|mode| *mode != 0).unwrap_or(default_mode);
+        let default_mode = if self.metadata == TarMetadata::Recorded {
+            0
+        } else {
+            default_mode
+        };
+        let mode = mode
+            .map(|mode| mode & 0o7777)
+            .filter(|mode| *mode != 0)
+            .unwrap_or(default_mode);
         let no_time = self.metadata == TarMetadata::Recorded && mtime.is_none();
         let (mut seconds, mut nanos) = mtime.unwrap_or((self.now, 0));
         if self.metadata == TarMetadata::Seconds {
@@ -139,9 +163,15 @@ impl TarWriter {
         if !no_time && (nanos != 0 || !(0..MAX_TIME).contains(&seconds)) {
             pax_record(&mut pax, "mtime", decimal_time(seconds, nanos).as_bytes());
         }
-        let item_metadata = HeaderMetadata { mode, seconds: (!no_time).then(|| seconds.clamp(0, MAX_TIME - 1)) };
+        let item_metadata = HeaderMetadata {
+            mode,
+            seconds: (!no_time).then(|| seconds.clamp(0, MAX_TIME - 1)),
+        };
         if !pax.is_empty() {
-            let plain = HeaderMetadata { mode: 0o644, seconds: Some(0) };
+            let plain = HeaderMetadata {
+                mode: 0o644,
+                seconds: Some(0),
+            };
             out.extend_from_slice(&header(b"pax_header", b'x', pax.len() as u64, b"", plain));
             out.extend_from_slice(&pax);
             out.resize(out.len() + pad(pax.len() as u64), 0);
@@ -153,7 +183,10 @@ impl TarWriter {
 
     /// Appends the end of the stream.
     pub fn finish(&mut self, out: &mut BytesMut) {
-        out.resize(out.len() + std::mem::take(&mut self.padding) + 2 * RECORD, 0);
+        out.resize(
+            out.len() + std::mem::take(&mut self.padding) + 2 * RECORD,
+            0,
+        );
     }
 }
 
@@ -194,7 +227,13 @@ struct HeaderMetadata {
     seconds: Option<i64>,
 }
 
-fn header(name: &[u8], kind: u8, size: u64, target: &[u8], item_metadata: HeaderMetadata) -> [u8; RECORD] {
+fn header(
+    name: &[u8],
+    kind: u8,
+    size: u64,
+    target: &[u8],
+    item_metadata: HeaderMetadata,
+) -> [u8; RECORD] {
     let mut out = [0u8; RECORD];
     let mut put = |at: usize, bytes: &[u8], most: usize| {
         let len = bytes.len().min(most);
@@ -204,7 +243,11 @@ fn header(name: &[u8], kind: u8, size: u64, target: &[u8], item_metadata: Header
     put(100, format!("{:07o}\0", item_metadata.mode).as_bytes(), 8);
     put(108, b"0000000\0", 8);
     put(116, b"0000000\0", 8);
-    put(124, format!("{:011o}\0", if size >= 1 << 33 { 0 } else { size }).as_bytes(), 12);
+    put(
+        124,
+        format!("{:011o}\0", if size >= 1 << 33 { 0 } else { size }).as_bytes(),
+        12,
+    );
     if let Some(seconds) = item_metadata.seconds {
         put(136, format!("{seconds:011o}\0").as_bytes(), 12);
     }
@@ -219,17 +262,24 @@ fn header(name: &[u8], kind: u8, size: u64, target: &[u8], item_metadata: Header
 
 /// Parses the format of [`decimal_time`]; drops digits below a nanosecond.
 fn read_time(field: &[u8]) -> Result<(i64, u32), ContentError> {
-    let (negative, digits) = field.strip_prefix(b"-").map_or((false, field), |digits| (true, digits));
+    let (negative, digits) = field
+        .strip_prefix(b"-")
+        .map_or((false, field), |digits| (true, digits));
     let (whole, part) = match digits.iter().position(|b| *b == b'.') {
         Some(at) => (&digits[..at], &digits[at + 1..]),
         None => (digits, &b""[..]),
     };
     let seconds = i64::try_from(decimal(whole)?).map_err(|_| bad("a time is out of reach"))?;
-    let nanos = part.iter().map(Some).chain(std::iter::repeat(None)).take(9).try_fold(0, |sum, digit| match digit {
-        None => Ok(sum * 10),
-        Some(b @ b'0'..=b'9') => Ok(sum * 10 + u32::from(b - b'0')),
-        Some(_) => Err(bad("a time is no number")),
-    })?;
+    let nanos = part
+        .iter()
+        .map(Some)
+        .chain(std::iter::repeat(None))
+        .take(9)
+        .try_fold(0, |sum, digit| match digit {
+            None => Ok(sum * 10),
+            Some(b @ b'0'..=b'9') => Ok(sum * 10 + u32::from(b - b'0')),
+            Some(_) => Err(bad("a time is no number")),
+        })?;
     Ok(match (negative, nanos) {
         (false, _) => (seconds, nanos),
         (true, 0) => (-seconds, 0),
@@ -320,7 +370,9 @@ impl TarReader {
                         return Ok(None);
                     }
                     *left -= now;
-                    return Ok(Some(TreeEvent::Data(self.input.split_to(now as usize).freeze())));
+                    return Ok(Some(TreeEvent::Data(
+                        self.input.split_to(now as usize).freeze(),
+                    )));
                 }
                 State::Extension(kind, size) => {
                     let (kind, size) = (*kind, *size);
@@ -354,13 +406,26 @@ impl TarReader {
 
     /// Errors when the stream is incomplete.
     pub fn check_end(&self) -> Result<(), ContentError> {
-        if self.ended && matches!(self.state, State::Header) { Ok(()) } else { Err(bad("it ends too early")) }
+        if self.ended && matches!(self.state, State::Header) {
+            Ok(())
+        } else {
+            Err(bad("it ends too early"))
+        }
     }
 
     fn header(&mut self, record: &[u8]) -> Result<Option<TreeEvent>, ContentError> {
         let declared = octal(&record[148..156])?;
-        let sum: u64 =
-            record.iter().enumerate().map(|(i, b)| if (148..156).contains(&i) { 32 } else { u64::from(*b) }).sum();
+        let sum: u64 = record
+            .iter()
+            .enumerate()
+            .map(|(i, b)| {
+                if (148..156).contains(&i) {
+                    32
+                } else {
+                    u64::from(*b)
+                }
+            })
+            .sum();
         if declared != sum {
             return Err(bad("a header's checksum is wrong"));
         }
@@ -380,11 +445,19 @@ impl TarReader {
         let path = extension.path.unwrap_or_else(|| {
             let (prefix, name) = (text(&record[345..500]), text(&record[..100]));
             let ustar = &record[257..262] == b"ustar" && !prefix.is_empty();
-            if ustar { [prefix, b"/", name].concat() } else { name.to_vec() }
+            if ustar {
+                [prefix, b"/", name].concat()
+            } else {
+                name.to_vec()
+            }
         });
         let path = path.strip_suffix(b"/").unwrap_or(&path);
         // The extractor checks names; the output path replaces the root's name.
-        let path: Vec<Vec<u8>> = path.split(|b| *b == b'/').skip(1).map(<[u8]>::to_vec).collect();
+        let path: Vec<Vec<u8>> = path
+            .split(|b| *b == b'/')
+            .skip(1)
+            .map(<[u8]>::to_vec)
+            .collect();
         let mode = Some(octal(&record[100..108])? as u32 & 0o7777).filter(|mode| *mode != 0);
         let mtime = match (extension.mtime, &record[136..148]) {
             (None, [0, ..]) => None,
@@ -399,16 +472,24 @@ impl TarReader {
             }
             b'5' if size == 0 => TreeEvent::Dir { path },
             b'2' if size == 0 => {
-                let target = extension.target.unwrap_or_else(|| text(&record[157..257]).to_vec());
+                let target = extension
+                    .target
+                    .unwrap_or_else(|| text(&record[157..257]).to_vec());
                 TreeEvent::Symlink { path, target }
             }
             _ => {
                 let kind = char::from(kind);
-                return Err(bad(format!("an item of type {kind:?} is neither file, folder nor symbolic link")));
+                return Err(bad(format!(
+                    "an item of type {kind:?} is neither file, folder nor symbolic link"
+                )));
             }
         };
         // The mode of a symbolic link has no meaning.
-        let mode = if matches!(event, TreeEvent::Symlink { .. }) { None } else { mode };
+        let mode = if matches!(event, TreeEvent::Symlink { .. }) {
+            None
+        } else {
+            mode
+        };
         let attributes = Attributes { mode, mtime };
         if attributes.is_empty() {
             return Ok(Some(event));
@@ -424,11 +505,19 @@ impl TarReader {
             b'x' => {
                 let mut rest = body;
                 while !rest.is_empty() {
-                    let space = rest.iter().position(|b| *b == b' ').ok_or_else(|| bad("a pax record"))?;
+                    let space = rest
+                        .iter()
+                        .position(|b| *b == b' ')
+                        .ok_or_else(|| bad("a pax record"))?;
                     let len = decimal(&rest[..space])? as usize;
-                    let record = rest.get(space + 1..len.saturating_sub(1)).ok_or_else(|| bad("a pax record"))?;
+                    let record = rest
+                        .get(space + 1..len.saturating_sub(1))
+                        .ok_or_else(|| bad("a pax record"))?;
                     rest = rest.get(len..).ok_or_else(|| bad("a pax record"))?;
-                    let equals = record.iter().position(|b| *b == b'=').ok_or_else(|| bad("a pax record"))?;
+                    let equals = record
+                        .iter()
+                        .position(|b| *b == b'=')
+                        .ok_or_else(|| bad("a pax record"))?;
                     let value = &record[equals + 1..];
                     match &record[..equals] {
                         b"path" => self.pax.path = Some(value.to_vec()),
@@ -446,7 +535,9 @@ impl TarReader {
 }
 
 fn bad(reason: impl Into<String>) -> ContentError {
-    ContentError::Tar { reason: reason.into() }
+    ContentError::Tar {
+        reason: reason.into(),
+    }
 }
 
 /// The text of a header field, up to the first NUL.
@@ -455,7 +546,10 @@ fn text(field: &[u8]) -> &[u8] {
 }
 
 fn octal(field: &[u8]) -> Result<u64, ContentError> {
-    let digits = field.iter().skip_while(|b| **b == b' ').take_while(|b| !matches!(**b, b' ' | 0));
+    let digits = field
+        .iter()
+        .skip_while(|b| **b == b' ')
+        .take_while(|b| !matches!(**b, b' ' | 0));
     digits.into_iter().try_fold(0u64, |sum, b| match b {
         b'0'..=b'7' => Ok(sum << 3 | u64::from(b - b'0')),
         _ => Err(bad("a number is not octal")),
@@ -463,8 +557,11 @@ fn octal(field: &[u8]) -> Result<u64, ContentError> {
 }
 
 fn decimal(field: &[u8]) -> Result<u64, ContentError> {
-    let text = std::str::from_utf8(field).ok().filter(|t| t.bytes().all(|b| b.is_ascii_digit()));
-    text.and_then(|t| t.parse().ok()).ok_or_else(|| bad("a number is not one"))
+    let text = std::str::from_utf8(field)
+        .ok()
+        .filter(|t| t.bytes().all(|b| b.is_ascii_digit()));
+    text.and_then(|t| t.parse().ok())
+        .ok_or_else(|| bad("a number is not one"))
 }
 
 #[allow(deprecated)]
@@ -480,27 +577,56 @@ mod tests {
         let mtime = proptest::option::of((-(1i64 << 40)..1 << 40, 0u32..1_000_000_000));
         (proptest::option::of(1u32..0o10000), mtime).prop_map(|(mode, mtime)| {
             let attributes = Attributes { mode, mtime };
-            if attributes.is_empty() { Vec::new() } else { vec![TreeEvent::Attributes(attributes)] }
+            if attributes.is_empty() {
+                Vec::new()
+            } else {
+                vec![TreeEvent::Attributes(attributes)]
+            }
         })
     }
 
     fn tree() -> impl Strategy<Value = Vec<TreeEvent>> {
-        let name = proptest::collection::vec(1u8..255, 1..150)
-            .prop_map(|n| n.into_iter().map(|b| if b == b'/' { b'_' } else { b }).collect::<Vec<u8>>());
+        let name = proptest::collection::vec(1u8..255, 1..150).prop_map(|n| {
+            n.into_iter()
+                .map(|b| if b == b'/' { b'_' } else { b })
+                .collect::<Vec<u8>>()
+        });
         let path = proptest::collection::vec(name, 1..4);
         let item = prop_oneof![
-            (attributes(), path.clone()).prop_map(|(said, path)| [said, vec![TreeEvent::Dir { path }]].concat()),
+            (attributes(), path.clone()).prop_map(|(said, path)| [
+                said,
+                vec![TreeEvent::Dir { path }]
+            ]
+            .concat()),
             (path.clone(), proptest::collection::vec(1u8..255, 1..200))
                 .prop_map(|(path, target)| vec![TreeEvent::Symlink { path, target }]),
-            (attributes(), path, proptest::collection::vec(any::<u8>(), 1..2000)).prop_map(|(said, path, data)| {
-                [said, vec![TreeEvent::File { path, size: data.len() as u64 }, TreeEvent::Data(data.into())]].concat()
-            }),
+            (
+                attributes(),
+                path,
+                proptest::collection::vec(any::<u8>(), 1..2000)
+            )
+                .prop_map(|(said, path, data)| {
+                    [
+                        said,
+                        vec![
+                            TreeEvent::File {
+                                path,
+                                size: data.len() as u64,
+                            },
+                            TreeEvent::Data(data.into()),
+                        ],
+                    ]
+                    .concat()
+                }),
         ];
         proptest::collection::vec(item, 0..6).prop_map(|items| items.concat())
     }
 
     fn written(events: impl IntoIterator<Item = TreeEvent>) -> Vec<u8> {
-        let (mut writer, mut out) = (TarWriter::new(b"root", TarMetadata::Recorded), BytesMut::new());
+        let (mut writer, mut out) = (
+            TarWriter::new(b"root", TarMetadata::Recorded),
+            BytesMut::new(),
+        );
         for event in events {
             if let Some(large) = writer.write(event, &mut out) {
                 out.extend_from_slice(&large);
@@ -528,28 +654,59 @@ mod tests {
         }
     }
 
-    const PLAIN: HeaderMetadata = HeaderMetadata { mode: 0o644, seconds: Some(0) };
+    const PLAIN: HeaderMetadata = HeaderMetadata {
+        mode: 0o644,
+        seconds: Some(0),
+    };
 
     #[test]
     fn modes_and_times_are_in_their_header_fields() {
-        let file = || TreeEvent::File { path: Vec::new(), size: 0 };
+        let file = || TreeEvent::File {
+            path: Vec::new(),
+            size: 0,
+        };
         let head = |attributes, metadata| {
-            let mut writer = TarWriter { now: 7, ..TarWriter::new(b"root", metadata) };
+            let mut writer = TarWriter {
+                now: 7,
+                ..TarWriter::new(b"root", metadata)
+            };
             let (mut first, mut next) = (BytesMut::new(), BytesMut::new());
-            assert_eq!(writer.write(TreeEvent::Attributes(attributes), &mut first), None);
+            assert_eq!(
+                writer.write(TreeEvent::Attributes(attributes), &mut first),
+                None
+            );
             assert!(first.is_empty());
             writer.write(file(), &mut first);
             // The next item has no attributes.
             writer.write(file(), &mut next);
-            assert_eq!((&next[100..107], &next[136..147]), (&b"0000644"[..], &b"00000000007"[..]));
+            assert_eq!(
+                (&next[100..107], &next[136..147]),
+                (&b"0000644"[..], &b"00000000007"[..])
+            );
             first
         };
-        let kept = Attributes { mode: Some(0o4750), mtime: Some((0o123, 600_000_000)) };
+        let kept = Attributes {
+            mode: Some(0o4750),
+            mtime: Some((0o123, 600_000_000)),
+        };
         let plain = head(kept, TarMetadata::Seconds);
-        assert_eq!((&plain[100..107], &plain[136..147]), (&b"0004750"[..], &b"00000000124"[..]), "rounded");
+        assert_eq!(
+            (&plain[100..107], &plain[136..147]),
+            (&b"0004750"[..], &b"00000000124"[..]),
+            "rounded"
+        );
         let fine = head(kept, TarMetadata::Fractions);
-        assert!(fine.windows(13).any(|w| w == b"mtime=83.6\n\0\0"), "with its fraction");
-        let old = head(Attributes { mode: None, mtime: Some((-5, 0)) }, TarMetadata::Seconds);
+        assert!(
+            fine.windows(13).any(|w| w == b"mtime=83.6\n\0\0"),
+            "with its fraction"
+        );
+        let old = head(
+            Attributes {
+                mode: None,
+                mtime: Some((-5, 0)),
+            },
+            TarMetadata::Seconds,
+        );
         assert!(old.windows(9).any(|w| w == b"mtime=-5\n"), "before 1970");
         for ((seconds, nanos), text) in [
             ((0, 0), "0"),
@@ -560,7 +717,11 @@ mod tests {
             assert_eq!(decimal_time(seconds, nanos), text);
             assert_eq!(read_time(text.as_bytes()).unwrap(), (seconds, nanos));
         }
-        assert_eq!(read_time(b"1.1234567899").unwrap(), (1, 123_456_789), "no finer than that");
+        assert_eq!(
+            read_time(b"1.1234567899").unwrap(),
+            (1, 123_456_789),
+            "no finer than that"
+        );
         for wrong in ["", "-", "1.x", "+1", "1e3", "9223372036854775808"] {
             assert!(read_time(wrong.as_bytes()).is_err(), "{wrong:?}");
         }
@@ -571,8 +732,15 @@ mod tests {
         for kind in [b'1', b'3', b'4', b'6', b'7', b'S'] {
             let mut bytes = header(b"root/x", kind, 0, b"", PLAIN).to_vec();
             bytes.extend_from_slice(&[0; 1024]);
-            assert!(matches!(read(&bytes, 512), Err(ContentError::Tar { .. })), "{}", char::from(kind));
+            assert!(
+                matches!(read(&bytes, 512), Err(ContentError::Tar { .. })),
+                "{}",
+                char::from(kind)
+            );
         }
-        assert!(read(&header(b"x", b'x', 1 << 30, b"", PLAIN), 512).is_err(), "an endless name");
+        assert!(
+            read(&header(b"x", b'x', 1 << 30, b"", PLAIN), 512).is_err(),
+            "an endless name"
+        );
     }
 }

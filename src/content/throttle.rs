@@ -32,7 +32,11 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     pub(crate) fn unlimited() -> Self {
-        Throttle { pace: Pace::new(0), queue: Mutex::default(), estimate: AtomicUsize::new(CHUNK_BYTES) }
+        Throttle {
+            pace: Pace::new(0),
+            queue: Mutex::default(),
+            estimate: AtomicUsize::new(CHUNK_BYTES),
+        }
     }
 
     /// Runs `fetch` when the rate allows it. `declared` is the size in the link to the block.
@@ -68,7 +72,8 @@ impl Throttle {
             None => self.pace.refund(charged - bytes),
         }
         if declared.is_none() {
-            self.estimate.store(bytes.max(estimate() / 8 * 7), Ordering::Relaxed);
+            self.estimate
+                .store(bytes.max(estimate() / 8 * 7), Ordering::Relaxed);
         }
         Ok(block)
     }
@@ -90,28 +95,38 @@ mod tests {
     }
 
     async fn fetch(throttle: &Throttle, declared: Option<u64>, bytes: usize) {
-        throttle.run(declared, async { Ok::<_, ()>(vec![0; bytes]) }).await.unwrap();
+        throttle
+            .run(declared, async { Ok::<_, ()>(vec![0; bytes]) })
+            .await
+            .unwrap();
     }
 
     #[tokio::test]
     async fn a_block_counts_with_its_true_size_whatever_its_link_declares() {
         let throttle = at_rate(1_000);
         for declared in [Some(u64::MAX), None, Some(1)] {
-            fetch(&throttle, declared, 1).now_or_never().expect("the excess is refunded");
+            fetch(&throttle, declared, 1)
+                .now_or_never()
+                .expect("the excess is refunded");
         }
         fetch(&throttle, Some(1), CHUNK_BYTES).await;
         let mut next = Box::pin(fetch(&throttle, Some(1), 1));
         assert!(futures::poll!(&mut next).is_pending());
         throttle.pace.set_rate(0);
-        tokio::time::timeout(LIMIT, next).await.expect("lifting the limit ends the wait");
+        tokio::time::timeout(LIMIT, next)
+            .await
+            .expect("lifting the limit ends the wait");
     }
 
     #[tokio::test]
     async fn an_unanswered_request_delays_the_next_only_briefly() {
         let throttle = at_rate(1_000);
-        let mut unanswered = Box::pin(throttle.run(None, std::future::pending::<Result<Vec<u8>, ()>>()));
+        let mut unanswered =
+            Box::pin(throttle.run(None, std::future::pending::<Result<Vec<u8>, ()>>()));
         let mut next = Box::pin(fetch(&throttle, None, 1));
-        assert!(futures::poll!(&mut unanswered).is_pending() && futures::poll!(&mut next).is_pending());
+        assert!(
+            futures::poll!(&mut unanswered).is_pending() && futures::poll!(&mut next).is_pending()
+        );
         tokio::time::timeout(LIMIT, next).await.unwrap();
     }
 }

@@ -90,7 +90,18 @@ impl TreeAdder {
         let params = Arc::new(options.params.clone());
         let (root, roots, content) = (OpenFolder::default(), BTreeMap::new(), content.clone());
         let unreported = Vec::new();
-        Ok(TreeAdder { content, options, params, sink, root, roots, unreported, open_count: 0, memory: 0, spill: None })
+        Ok(TreeAdder {
+            content,
+            options,
+            params,
+            sink,
+            root,
+            roots,
+            unreported,
+            open_count: 0,
+            memory: 0,
+            spill: None,
+        })
     }
 
     /// Adds a file at `path` (names separated by slashes) from pieces of any size. `found` has its attributes; the
@@ -124,7 +135,9 @@ impl TreeAdder {
         chunks: impl Stream<Item = Result<Bytes, ContentError>> + Send,
     ) -> Result<Added, ContentError> {
         let names = split(path)?;
-        let item = self.import(&String::from_utf8_lossy(path), found, chunks).await?;
+        let item = self
+            .import(&String::from_utf8_lossy(path), found, chunks)
+            .await?;
         self.place(&names, item).await
     }
 
@@ -135,23 +148,54 @@ impl TreeAdder {
         chunks: impl Stream<Item = Result<Bytes, ContentError>> + Send,
     ) -> Result<FinishedItem, ContentError> {
         let before = self.sink.count;
-        let TreeAdder { options, sink, params, .. } = self;
+        let TreeAdder {
+            options,
+            sink,
+            params,
+            ..
+        } = self;
         let progress = |bytes| report_progress(options, shown, bytes);
         let attributes = options.file_attributes(&found);
         let root = import(params, &attributes, chunks, sink, progress).await?;
         let blocks = self.sink.count - before;
-        Ok(FinishedItem { cid: root.cid, tsize: root.tsize, size: root.size, blocks, attributes: found, folder: false })
+        Ok(FinishedItem {
+            cid: root.cid,
+            tsize: root.tsize,
+            size: root.size,
+            blocks,
+            attributes: found,
+            folder: false,
+        })
     }
 
     /// Adds a symbolic link at `path` that leads to `target`.
-    pub async fn symlink(&mut self, path: &[u8], found: Attributes, target: &[u8]) -> Result<Added, ContentError> {
+    pub async fn symlink(
+        &mut self,
+        path: &[u8],
+        found: Attributes,
+        target: &[u8],
+    ) -> Result<Added, ContentError> {
         let names = split(path)?;
         // As in Kubo, a symbolic link has a time but no mode.
-        let attributes = Attributes { mode: None, ..self.options.attributes(&found) };
+        let attributes = Attributes {
+            mode: None,
+            ..self.options.attributes(&found)
+        };
         let out = symlink(&self.params, target, &attributes)?;
         let (cid, tsize) = (*out.block.cid(), out.block.data().len() as u64);
         self.sink.put(out).await?;
-        self.place(&names, FinishedItem { cid, tsize, size: 0, blocks: 1, attributes: found, folder: false }).await
+        self.place(
+            &names,
+            FinishedItem {
+                cid,
+                tsize,
+                size: 0,
+                blocks: 1,
+                attributes: found,
+                folder: false,
+            },
+        )
+        .await
     }
 
     /// Adds a folder at `path`, which may stay empty. Parent folders of files are created implicitly.
@@ -162,7 +206,11 @@ impl TreeAdder {
         self.limit_open(new, &names).await
     }
 
-    async fn place(&mut self, names: &[Vec<u8>], item: FinishedItem) -> Result<Added, ContentError> {
+    async fn place(
+        &mut self,
+        names: &[Vec<u8>],
+        item: FinishedItem,
+    ) -> Result<Added, ContentError> {
         let new = self.put(names, &item)?;
         self.limit_open(new, &names[..names.len() - 1]).await?;
         let added = item.added(shown(names));
@@ -187,7 +235,12 @@ impl TreeAdder {
             }
             if self.roots.len() > MAX_ROOTS {
                 let (count, limit) = (self.roots.len() as u64, MAX_ROOTS as u64);
-                return Err(DagError::TooLarge { what: "items with no folder around them", count, limit }.into());
+                return Err(DagError::TooLarge {
+                    what: "items with no folder around them",
+                    count,
+                    limit,
+                }
+                .into());
             }
             return Ok(new);
         }
@@ -233,7 +286,11 @@ impl TreeAdder {
     }
 
     /// Builds a finished folder and puts it into its parent.
-    async fn finish_folder(&mut self, names: &[Vec<u8>], folder: OpenFolder) -> Result<(), ContentError> {
+    async fn finish_folder(
+        &mut self,
+        names: &[Vec<u8>],
+        folder: OpenFolder,
+    ) -> Result<(), ContentError> {
         let inner = names.len() > 1 || self.options.wrap;
         if let Some(item) = self.build(folder, shown(names), inner).await? {
             self.put(names, &item)?;
@@ -265,18 +322,35 @@ impl TreeAdder {
             }
             for (name, inner) in std::mem::take(&mut folder.dirs) {
                 let shown = String::from_utf8_lossy(&name);
-                let below = if path.is_empty() { shown.into_owned() } else { format!("{path}/{shown}") };
+                let below = if path.is_empty() {
+                    shown.into_owned()
+                } else {
+                    format!("{path}/{shown}")
+                };
                 if let Some(item) = self.build(inner, below, true).await? {
                     self.memory += folder.put(&self.params, &name, &item);
                 }
             }
             self.memory = self.memory.saturating_sub(folder.entries.memory());
             let found = folder.found.unwrap_or_default();
-            let attributes = if folder.found.is_some() { self.options.attributes(&found) } else { found };
+            let attributes = if folder.found.is_some() {
+                self.options.attributes(&found)
+            } else {
+                found
+            };
             let before = self.sink.count;
-            let (cid, tsize) = self.build_directory(folder.entries, folder.count, folder.bytes, attributes).await?;
+            let (cid, tsize) = self
+                .build_directory(folder.entries, folder.count, folder.bytes, attributes)
+                .await?;
             let blocks = folder.blocks + self.sink.count - before;
-            let item = FinishedItem { cid, tsize, size: folder.size, blocks, attributes: found, folder: true };
+            let item = FinishedItem {
+                cid,
+                tsize,
+                size: folder.size,
+                blocks,
+                attributes: found,
+                folder: true,
+            };
             if inner {
                 report_added(&self.options, &item.added(path)).await;
             }
@@ -295,7 +369,10 @@ impl TreeAdder {
         let repo = self.content.repo.dir();
         let fail = move |error| ContentError::io(repo, error);
         let params = self.params.clone();
-        let sharded = params.must_shard(params.directory_bytes(&attributes).saturating_add(bytes), count);
+        let sharded = params.must_shard(
+            params.directory_bytes(&attributes).saturating_add(bytes),
+            count,
+        );
         let (entries_bytes, small) = (entries.payload(), entries.payload() <= INLINE_BUILD_BYTES);
         let sorted = entries.sorted(self.spill.as_ref()).map_err(fail)?;
         if !sharded {
@@ -336,8 +413,9 @@ impl TreeAdder {
         let building = crate::base::spawn_blocking(move || {
             let mut out = Vec::new();
             // The error is lost when the receiver was dropped, as the caller is gone too.
-            let stream_closed =
-                |_| ContentError::Internal { what: "the receiver of directory shards was dropped".into() };
+            let stream_closed = |_| ContentError::Internal {
+                what: "the receiver of directory shards was dropped".into(),
+            };
             for entry in sorted {
                 builder.push(entry.map_err(|e| ContentError::io(&dir, e))?, &mut out)?;
                 for block in out.drain(..) {
@@ -372,7 +450,10 @@ impl TreeAdder {
                 if self.roots.contains_key(&name) {
                     return Err(clash(&[name]));
                 }
-                if let Some(item) = self.build(folder, shown(std::slice::from_ref(&name)), false).await? {
+                if let Some(item) = self
+                    .build(folder, shown(std::slice::from_ref(&name)), false)
+                    .await?
+                {
                     self.roots.insert(name, item);
                 }
             }
@@ -382,9 +463,16 @@ impl TreeAdder {
         }
         self.sink.finish().await?;
         for part in roots.chunks(CONCURRENT_PINS) {
-            try_join_all(part.iter().map(|(root, _)| self.content.pin_or_hold(&root.cid, &self.options))).await?;
+            try_join_all(
+                part.iter()
+                    .map(|(root, _)| self.content.pin_or_hold(&root.cid, &self.options)),
+            )
+            .await?;
         }
-        let folders = roots.iter().filter(|(_, folder)| *folder).map(|(root, _)| root);
+        let folders = roots
+            .iter()
+            .filter(|(_, folder)| *folder)
+            .map(|(root, _)| root);
         for root in self.unreported.iter().chain(folders) {
             report_added(&self.options, root).await;
         }
@@ -397,7 +485,9 @@ impl OpenFolder {
     fn put(&mut self, params: &ImportParams, name: &[u8], item: &FinishedItem) -> usize {
         self.used = true;
         self.count += 1;
-        self.bytes = self.bytes.saturating_add(params.entry_bytes(name, &item.cid, item.tsize));
+        self.bytes = self
+            .bytes
+            .saturating_add(params.entry_bytes(name, &item.cid, item.tsize));
         self.size = self.size.saturating_add(item.size);
         self.blocks += item.blocks;
         self.entries.push(name, &item.cid, item.tsize)
@@ -405,25 +495,54 @@ impl OpenFolder {
 
     fn spill(&mut self, to: &mut SpillFile) -> io::Result<()> {
         self.entries.spill(to)?;
-        self.dirs.values_mut().try_for_each(|folder| folder.spill(to))
+        self.dirs
+            .values_mut()
+            .try_for_each(|folder| folder.spill(to))
     }
 }
 
 impl FinishedItem {
     fn added(self, path: String) -> Added {
-        let FinishedItem { cid, tsize, size, blocks, attributes, .. } = self;
-        Added { path, cid, size, tsize, blocks, attributes }
+        let FinishedItem {
+            cid,
+            tsize,
+            size,
+            blocks,
+            attributes,
+            ..
+        } = self;
+        Added {
+            path,
+            cid,
+            size,
+            tsize,
+            blocks,
+            attributes,
+        }
     }
 }
 
 fn split(path: &[u8]) -> Result<Vec<Vec<u8>>, ContentError> {
-    let names: Vec<Vec<u8>> = path.split(|b| *b == b'/').filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect();
+    let names: Vec<Vec<u8>> = path
+        .split(|b| *b == b'/')
+        .filter(|name| !name.is_empty())
+        .map(<[u8]>::to_vec)
+        .collect();
     if names.is_empty() {
-        return Err(DagError::BadName { name: printable(path), reason: "it is empty" }.into());
+        return Err(DagError::BadName {
+            name: printable(path),
+            reason: "it is empty",
+        }
+        .into());
     }
     if names.len() > MAX_DEPTH {
         let (count, limit) = (names.len() as u64, MAX_DEPTH as u64);
-        return Err(DagError::TooLarge { what: "levels of folders", count, limit }.into());
+        return Err(DagError::TooLarge {
+            what: "levels of folders",
+            count,
+            limit,
+        }
+        .into());
     }
     names.iter().try_for_each(|name| check_name(name))?;
     Ok(names)
@@ -438,7 +557,10 @@ fn clash(names: &[Vec<u8>]) -> ContentError {
 }
 
 /// The folder at this path, and the number of folders created on the way.
-fn open_folder<'a>(mut folder: &'a mut OpenFolder, names: &[Vec<u8>]) -> (&'a mut OpenFolder, usize) {
+fn open_folder<'a>(
+    mut folder: &'a mut OpenFolder,
+    names: &[Vec<u8>],
+) -> (&'a mut OpenFolder, usize) {
     let mut new = 0;
     for name in names {
         folder.used = true;

@@ -64,7 +64,10 @@ impl Content {
             let repo = content.repo.clone();
             let files = crate::base::spawn_blocking(move || repo.check_files());
             for fault in files.await.map_err(ContentError::joined)?? {
-                sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)?;
+                sender
+                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
+                    .await
+                    .map_err(stream_closed)?;
             }
             let counted = Arc::new(AtomicU64::new(0));
             let blocks = content.repo.blocks().clone();
@@ -84,7 +87,10 @@ impl Content {
                 let fault = content.repair(damage, repair, drop).await?;
                 // A block that was not found can be healed later.
                 gives_up &= drop || fault.mended || fault.cid.is_none();
-                sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)?;
+                sender
+                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
+                    .await
+                    .map_err(stream_closed)?;
             }
             if gives_up {
                 content.repo.blocks().give_up_unread();
@@ -92,25 +98,50 @@ impl Content {
             let archive_checked = content.check_packs(repair, &sender).await;
             content.check_roots(&sender).await?;
             archive_checked?;
-            sender.send(Ok(VerifyEvent::Blocks(report.blocks + damaged))).await.map_err(stream_closed)
+            sender
+                .send(Ok(VerifyEvent::Blocks(report.blocks + damaged)))
+                .await
+                .map_err(stream_closed)
         })
     }
 
     /// Replaces a damaged block by a copy from the network, if one is found within `limit`.
-    pub(crate) async fn heal(&self, damage: Damage, limit: Duration) -> Result<Fault, ContentError> {
+    pub(crate) async fn heal(
+        &self,
+        damage: Damage,
+        limit: Duration,
+    ) -> Result<Fault, ContentError> {
         self.repair(damage, Repair::Heal(limit), false).await
     }
 
-    async fn repair(&self, damage: Damage, repair: Repair, drop: bool) -> Result<Fault, ContentError> {
-        let Damage { segment, offset, cid, mut reason } = damage;
+    async fn repair(
+        &self,
+        damage: Damage,
+        repair: Repair,
+        drop: bool,
+    ) -> Result<Fault, ContentError> {
+        let Damage {
+            segment,
+            offset,
+            cid,
+            mut reason,
+        } = damage;
         let mut mended = false;
         if let Some(cid) = cid {
             let blocks = self.repo.blocks();
             let outcome = match repair {
                 Repair::Heal(limit) => {
-                    match self.for_purpose(super::Purpose::Repair).with_timeout(limit).block_get(&cid).await {
+                    match self
+                        .for_purpose(super::Purpose::Repair)
+                        .with_timeout(limit)
+                        .block_get(&cid)
+                        .await
+                    {
                         Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
-                        Ok(_) => Err(", failed to heal (it was fetched and could not be stored)".to_owned()),
+                        Ok(_) => {
+                            Err(", failed to heal (it was fetched and could not be stored)"
+                                .to_owned())
+                        }
                         Err(error) => Err(format!(", failed to heal ({error})")),
                     }
                 }
@@ -128,22 +159,44 @@ impl Content {
             }
             reason.push_str(&outcome.map_or_else(|failure| failure, str::to_owned));
         }
-        Ok(Fault { file: format!("blocks/{segment:08}.seg"), offset: Some(offset), cid, reason, mended })
+        Ok(Fault {
+            file: format!("blocks/{segment:08}.seg"),
+            offset: Some(offset),
+            cid,
+            reason,
+            mended,
+        })
     }
 
     /// Reports the packs of tiers that are missing or known to be damaged. Their stubs are never dropped.
-    async fn check_packs(&self, repair: Repair, sender: &Sender<VerifyEvent>) -> Result<(), ContentError> {
-        let Some(archive) = self.repo.blocks().archive() else { return Ok(()) };
+    async fn check_packs(
+        &self,
+        repair: Repair,
+        sender: &Sender<VerifyEvent>,
+    ) -> Result<(), ContentError> {
+        let Some(archive) = self.repo.blocks().archive() else {
+            return Ok(());
+        };
         let checked = archive.check().await;
         let faults = archive.faults();
         if let Repair::Heal(limit) = repair {
             Box::pin(self.heal_archived(limit)).await?;
         }
 
-        let remaining: HashSet<String> = archive.faults().into_iter().map(|fault| fault.file).collect();
+        let remaining: HashSet<String> = archive
+            .faults()
+            .into_iter()
+            .map(|fault| fault.file)
+            .collect();
         for fault in faults {
-            let fault = Fault { mended: !remaining.contains(&fault.file), ..fault };
-            sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)?;
+            let fault = Fault {
+                mended: !remaining.contains(&fault.file),
+                ..fault
+            };
+            sender
+                .send(Ok(VerifyEvent::Fault(Box::new(fault))))
+                .await
+                .map_err(stream_closed)?;
         }
         Ok(checked?)
     }
@@ -155,11 +208,17 @@ impl Content {
             let what = format!(
                 "{cid} {why} and is missing; fetch it by 'ipfs-kit pin add', or give it up by 'pin rm' or 'files chroot'"
             );
-            let fault = Fault { cid: Some(cid), ..Fault::of("repo.redb", what) };
+            let fault = Fault {
+                cid: Some(cid),
+                ..Fault::of("repo.redb", what)
+            };
             if here {
                 Ok(())
             } else {
-                sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)
+                sender
+                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
+                    .await
+                    .map_err(stream_closed)
             }
         };
 

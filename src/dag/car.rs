@@ -17,7 +17,9 @@ const MAX_HEADER_BYTES: usize = 8 * 1024 * 1024;
 /// Longest CID in a section, in bytes.
 const MAX_CID_BYTES: usize = 168;
 /// A CARv2 begins with these bytes: a CARv1 header that says `{version: 2}`.
-const PRAGMA_V2: &[u8] = &[0x0a, 0xa1, 0x67, b'v', b'e', b'r', b's', b'i', b'o', b'n', 0x02];
+const PRAGMA_V2: &[u8] = &[
+    0x0a, 0xa1, 0x67, b'v', b'e', b'r', b's', b'i', b'o', b'n', 0x02,
+];
 /// Length of the CARv2 header behind the pragma.
 const HEADER_V2_BYTES: usize = 40;
 
@@ -148,7 +150,8 @@ impl CarReader {
             if !self.buffer.is_empty() {
                 // Reserves space for the whole section, whose length is limited.
                 self.cut.reserve(self.buffer.len() + self.missing);
-                self.cut.extend_from_slice(&std::mem::take(&mut self.buffer));
+                self.cut
+                    .extend_from_slice(&std::mem::take(&mut self.buffer));
             }
         }
         Ok(())
@@ -163,7 +166,9 @@ impl CarReader {
     pub fn finish(&self) -> Result<(), DagError> {
         match self.state {
             State::Done => Ok(()),
-            State::Sections if self.cut.is_empty() && (self.left == u64::MAX || self.left == 0) => Ok(()),
+            State::Sections if self.cut.is_empty() && (self.left == u64::MAX || self.left == 0) => {
+                Ok(())
+            }
             _ => Err(self.bad("the archive is truncated")),
         }
     }
@@ -209,7 +214,9 @@ impl CarReader {
                 head.advance(16);
                 let (data_offset, data_bytes) = (head.get_u64_le(), head.get_u64_le());
                 let skip = data_offset.checked_sub(self.offset).ok_or_else(|| {
-                    self.bad(format!("the data is said to begin inside the header, at {data_offset}"))
+                    self.bad(format!(
+                        "the data is said to begin inside the header, at {data_offset}"
+                    ))
                 })?;
                 self.data_bytes = data_bytes;
                 self.state = State::Skip { bytes: skip };
@@ -247,7 +254,9 @@ impl CarReader {
                 return match usize::try_from(value) {
                     Ok(0) => Err(self.bad("a section of no bytes")),
                     Ok(len) if len <= limit => Ok(Some((len, i + 1))),
-                    _ => Err(self.bad(format!("a section of {value} bytes, at most {limit} are read"))),
+                    _ => Err(self.bad(format!(
+                        "a section of {value} bytes, at most {limit} are read"
+                    ))),
                 };
             }
         }
@@ -259,7 +268,9 @@ impl CarReader {
     }
 
     fn read_header(&mut self) -> Result<bool, DagError> {
-        let Some((len, head)) = self.length(MAX_HEADER_BYTES)? else { return Ok(false) };
+        let Some((len, head)) = self.length(MAX_HEADER_BYTES)? else {
+            return Ok(false);
+        };
         if ((head + len) as u64) > self.left {
             return Err(self.bad("the header is longer than the data"));
         }
@@ -282,7 +293,9 @@ impl CarReader {
         if self.buffer.is_empty() {
             return Ok(false);
         }
-        let Some((len, head)) = self.length(MAX_BLOCK_BYTES + MAX_CID_BYTES)? else { return Ok(false) };
+        let Some((len, head)) = self.length(MAX_BLOCK_BYTES + MAX_CID_BYTES)? else {
+            return Ok(false);
+        };
         if ((head + len) as u64) > self.left {
             return Err(self.bad("a section is longer than the data"));
         }
@@ -292,7 +305,8 @@ impl CarReader {
         self.take(head);
         let section = self.take(len);
         let mut rest = &section[..];
-        let cid = cid::read(&mut rest).map_err(|e| self.bad(format!("a section without a CID: {e}")))?;
+        let cid =
+            cid::read(&mut rest).map_err(|e| self.bad(format!("a section without a CID: {e}")))?;
         cid::admit(&cid).map_err(|e| self.bad(e))?;
         let data = section.slice(len - rest.len()..);
         self.items.push_back(Item::Section(Section { cid, data }));
@@ -316,10 +330,15 @@ fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
             (Some("version"), Value::Integer(number)) => version = Some(i128::from(number)),
             (Some("roots"), Value::Array(list)) => {
                 if list.len() > MAX_ROOTS {
-                    return Err(format!("{} roots, at most {MAX_ROOTS} are read", list.len()));
+                    return Err(format!(
+                        "{} roots, at most {MAX_ROOTS} are read",
+                        list.len()
+                    ));
                 }
                 for root in list {
-                    let Value::Tag(42, link) = root else { return Err("a root that is not a link".into()) };
+                    let Value::Tag(42, link) = root else {
+                        return Err("a root that is not a link".into());
+                    };
                     let cid = link
                         .as_bytes()
                         .and_then(|bytes| bytes.strip_prefix(&[0]))
@@ -329,7 +348,12 @@ fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
                 }
             }
             (Some("roots"), Value::Null) => {}
-            (name, _) => return Err(format!("the header has an unknown field '{}'", name.unwrap_or("?"))),
+            (name, _) => {
+                return Err(format!(
+                    "the header has an unknown field '{}'",
+                    name.unwrap_or("?")
+                ));
+            }
         }
     }
     match version {
@@ -405,13 +429,23 @@ mod tests {
 
     #[test]
     fn published_archives() {
-        let Some(folder) = crate::dag::vectors::published("car") else { return };
+        let Some(folder) = crate::dag::vectors::published("car") else {
+            return;
+        };
         let load = |name: &str| read(&std::fs::read(folder.join(name)).unwrap(), 4096);
-        for good in ["sample-v1.car", "sample-wrapped-v2.car", "sample-v2-indexless.car", "simple-unixfs.car"] {
+        for good in [
+            "sample-v1.car",
+            "sample-wrapped-v2.car",
+            "sample-v2-indexless.car",
+            "simple-unixfs.car",
+        ] {
             let (roots, blocks) = load(good).unwrap_or_else(|e| panic!("{good}: {e}"));
             assert!(!roots.is_empty() && !blocks.is_empty(), "{good}");
         }
-        let (v1, v2) = (load("sample-v1.car").unwrap(), load("sample-wrapped-v2.car").unwrap());
+        let (v1, v2) = (
+            load("sample-v1.car").unwrap(),
+            load("sample-wrapped-v2.car").unwrap(),
+        );
         assert_eq!(v1, v2, "a wrapped archive holds the same");
         for bad in [
             "badheaderlength.car",

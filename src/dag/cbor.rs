@@ -14,7 +14,11 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     let err = |reason: &str| DagError::malformed(CODEC, reason);
     if bytes.len() > MAX_BLOCK_BYTES {
         let (count, limit) = (bytes.len() as u64, MAX_BLOCK_BYTES as u64);
-        return Err(DagError::TooLarge { what: "bytes in a dag-cbor block", count, limit });
+        return Err(DagError::TooLarge {
+            what: "bytes in a dag-cbor block",
+            count,
+            limit,
+        });
     }
     let mut cids = Vec::new();
     let mut rest = bytes;
@@ -33,9 +37,15 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
                 take(&mut rest, argument)?;
             }
             4 | 5 => {
-                let items = if major == 5 { argument.checked_mul(2) } else { Some(argument) };
+                let items = if major == 5 {
+                    argument.checked_mul(2)
+                } else {
+                    Some(argument)
+                };
                 // Each item takes at least a byte, which bounds their number.
-                let items = items.filter(|n| *n <= rest.len() as u64).ok_or_else(|| err("truncated"))?;
+                let items = items
+                    .filter(|n| *n <= rest.len() as u64)
+                    .ok_or_else(|| err("truncated"))?;
                 // The first level is the block itself.
                 if open.len() > MAX_DEPTH {
                     return Err(err("nested too deeply"));
@@ -52,21 +62,36 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
                 cids.push(cid);
                 if cids.len() > MAX_LINKS {
                     let (count, limit) = (cids.len() as u64, MAX_LINKS as u64);
-                    return Err(DagError::TooLarge { what: "links in a dag-cbor block", count, limit });
+                    return Err(DagError::TooLarge {
+                        what: "links in a dag-cbor block",
+                        count,
+                        limit,
+                    });
                 }
             }
             _ => return Err(err("a tag other than 42")),
         }
     }
-    if rest.is_empty() { Ok(cids) } else { Err(err("trailing bytes")) }
+    if rest.is_empty() {
+        Ok(cids)
+    } else {
+        Err(err("trailing bytes"))
+    }
 }
 
 fn head(rest: &mut &[u8]) -> Result<(u8, u64), DagError> {
     let first = take(rest, 1)?[0];
     let argument = match first & 0x1f {
         small @ 0..=23 => u64::from(small),
-        size @ 24..=27 => take(rest, 1 << (size - 24))?.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
-        _ => return Err(DagError::malformed(CODEC, "an indefinite or reserved length")),
+        size @ 24..=27 => take(rest, 1 << (size - 24))?
+            .iter()
+            .fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
+        _ => {
+            return Err(DagError::malformed(
+                CODEC,
+                "an indefinite or reserved length",
+            ));
+        }
     };
     Ok((first >> 5, argument))
 }
@@ -103,8 +128,14 @@ mod tests {
     #[test]
     fn bombs_are_refused() {
         assert!(link_cids(&[0x81; 5000]).is_err(), "nested arrays");
-        assert!(link_cids(&[0x9b, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]).is_err(), "a huge array");
-        assert!(link_cids(&[0xd8, 0x2a, 0x41, 0x01]).is_err(), "tag 42 without the zero byte");
+        assert!(
+            link_cids(&[0x9b, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]).is_err(),
+            "a huge array"
+        );
+        assert!(
+            link_cids(&[0xd8, 0x2a, 0x41, 0x01]).is_err(),
+            "tag 42 without the zero byte"
+        );
         assert!(link_cids(&[0x00, 0x00]).is_err(), "two values");
         assert!(link_cids(&[]).is_err(), "none");
         assert!(link_cids(&[0xa0]).unwrap().is_empty());

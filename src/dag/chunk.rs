@@ -19,7 +19,12 @@ impl Chunker {
     /// A chunker at the beginning of a stream.
     pub fn new(chunking: Chunking) -> Self {
         let capacity = chunking.max_bytes();
-        Chunker { splitter: Splitter::new(chunking), part: BytesMut::new(), input: Bytes::new(), capacity }
+        Chunker {
+            splitter: Splitter::new(chunking),
+            part: BytesMut::new(),
+            input: Bytes::new(),
+            capacity,
+        }
     }
 
     /// Adds the next piece of input. Take all chunks with [`Chunker::next_chunk`] before the next call; otherwise the
@@ -124,14 +129,26 @@ mod tests {
         let whole = cut(Chunking::Buzhash, std::slice::from_ref(&data));
         for piece in [1000, 4096, 131_072, 131_071, 524_289] {
             let pieces: Vec<Vec<u8>> = data.chunks(piece).map(<[u8]>::to_vec).collect();
-            assert_eq!(cut(Chunking::Buzhash, &pieces), whole, "pieces of {piece} bytes");
+            assert_eq!(
+                cut(Chunking::Buzhash, &pieces),
+                whole,
+                "pieces of {piece} bytes"
+            );
         }
         assert_eq!(whole.concat(), data);
         let (last, rest) = whole.split_last().unwrap();
-        assert!(rest.iter().all(|chunk| (131_072..=524_288).contains(&chunk.len())));
+        assert!(
+            rest.iter()
+                .all(|chunk| (131_072..=524_288).contains(&chunk.len()))
+        );
         assert!(!last.is_empty());
         // Zeros alone hash to zero at the first possible boundary, which gives the shortest chunks.
-        let lengths = |data: Vec<u8>| cut(Chunking::Buzhash, &[data]).iter().map(Vec::len).collect::<Vec<_>>();
+        let lengths = |data: Vec<u8>| {
+            cut(Chunking::Buzhash, &[data])
+                .iter()
+                .map(Vec::len)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(lengths(vec![0; 131_071]), [131_071]);
         assert_eq!(lengths(vec![0; 131_072]), [131_072]);
         assert_eq!(lengths(Vec::new()), [0usize; 0]);

@@ -18,7 +18,10 @@ pub(super) enum Splitter {
 impl Splitter {
     pub(super) fn new(chunking: Chunking) -> Self {
         match chunking {
-            Chunking::Size(size) => Splitter::Size { size: size.max(1), seen: 0 },
+            Chunking::Size(size) => Splitter::Size {
+                size: size.max(1),
+                seen: 0,
+            },
             Chunking::Rabin { min, avg, max } => Splitter::Rabin(Rabin::new(min, avg, max)),
             Chunking::Buzhash => Splitter::Buzhash(Buzhash::new()),
         }
@@ -88,12 +91,21 @@ pub(super) struct Rabin {
 impl Rabin {
     fn new(min: usize, avg: usize, max: usize) -> Self {
         let mask = (1 << avg.max(1).ilog2()) - 1;
-        Rabin { min: min.max(RABIN_WINDOW), max, mask, seen: 0, digest: 0, window: [0; RABIN_WINDOW] }
+        Rabin {
+            min: min.max(RABIN_WINDOW),
+            max,
+            mask,
+            seen: 0,
+            digest: 0,
+            window: [0; RABIN_WINDOW],
+        }
     }
 
     fn scan(&mut self, bytes: &[u8]) -> Option<usize> {
         // Bytes before the window of the first possible boundary have no effect.
-        let mut at = (self.min - RABIN_WINDOW).saturating_sub(self.seen).min(bytes.len());
+        let mut at = (self.min - RABIN_WINDOW)
+            .saturating_sub(self.seen)
+            .min(bytes.len());
         self.seen += at;
         let tables = &*TABLES;
         while let Some(&byte) = bytes.get(at) {
@@ -128,16 +140,26 @@ pub(super) struct Buzhash {
 
 impl Buzhash {
     fn new() -> Self {
-        Buzhash { seen: 0, state: 0, window: [0; BUZ_WINDOW] }
+        Buzhash {
+            seen: 0,
+            state: 0,
+            window: [0; BUZ_WINDOW],
+        }
     }
 
     fn scan(&mut self, bytes: &[u8]) -> Option<usize> {
-        let mut at = (BUZ_MIN - BUZ_WINDOW).saturating_sub(self.seen).min(bytes.len());
+        let mut at = (BUZ_MIN - BUZ_WINDOW)
+            .saturating_sub(self.seen)
+            .min(bytes.len());
         self.seen += at;
         while let Some(&byte) = bytes.get(at) {
             let place = self.seen % BUZ_WINDOW;
             // After the window's 32 rotations by one a byte's value is unchanged, so it leaves by a plain XOR.
-            let left = if self.seen < BUZ_MIN { 0 } else { BUZ_TABLE[usize::from(self.window[place])] };
+            let left = if self.seen < BUZ_MIN {
+                0
+            } else {
+                BUZ_TABLE[usize::from(self.window[place])]
+            };
             self.window[place] = byte;
             self.state = self.state.rotate_left(1) ^ left ^ BUZ_TABLE[usize::from(byte)];
             (at, self.seen) = (at + 1, self.seen + 1);

@@ -33,14 +33,19 @@ pub const BASES: &[(&str, Base)] = &[
 /// The multibase with this name or code letter.
 pub fn base_named(text: &str) -> Result<Base, DagError> {
     let by_letter = |base: Base| text.chars().eq([base.code()]);
-    let found = BASES.iter().find(|(name, base)| *name == text || by_letter(*base));
+    let found = BASES
+        .iter()
+        .find(|(name, base)| *name == text || by_letter(*base));
     found.map(|(_, base)| *base).ok_or_else(|| DagError::BadParams {
         reason: format!("'{text}' is not a multibase; use base32, base36, base58btc or another that 'cid bases' lists"),
     })
 }
 
 fn base_name(base: Base) -> &'static str {
-    BASES.iter().find(|(_, known)| *known == base).map_or("unknown", |(name, _)| name)
+    BASES
+        .iter()
+        .find(|(_, known)| *known == base)
+        .map_or("unknown", |(name, _)| name)
 }
 
 /// The text form of CIDs in responses: unchanged, or in a multibase, for which version 0 becomes version 1 if
@@ -53,14 +58,18 @@ pub struct CidText {
 impl CidText {
     /// Uses the multibase with this name.
     pub fn named(name: &str) -> Result<Self, DagError> {
-        Ok(CidText { base: Some(base_named(name)?) })
+        Ok(CidText {
+            base: Some(base_named(name)?),
+        })
     }
 
     /// Uses the multibase of this CID's text.
     pub fn like(text: &str) -> Self {
         let base = cid::decode_text(text).ok().map(|_| base_of(text));
         // Version 0 has no multibase prefix.
-        CidText { base: base.filter(|_| !is_v0(text)) }
+        CidText {
+            base: base.filter(|_| !is_v0(text)),
+        }
     }
 
     /// The CID's text.
@@ -107,20 +116,30 @@ impl Rewrite {
                 None => return bad(format!("'{name}' is not a codec; 'cid codecs' lists them")),
             },
         };
-        let base = if base.is_empty() { None } else { Some(base_named(base)?) };
+        let base = if base.is_empty() {
+            None
+        } else {
+            Some(base_named(base)?)
+        };
         let version = match version {
             "" => None,
             "0" if codec.is_some_and(|codec| codec != Codec::DagPb) => {
                 return bad("version 0 has no codec but dag-pb; leave the codec out".into());
             }
             "0" if base.is_some_and(|base| base != Base::Base58Btc) => {
-                return bad("version 0 has no multibase but base58btc; leave the multibase out".into());
+                return bad(
+                    "version 0 has no multibase but base58btc; leave the multibase out".into(),
+                );
             }
             "0" => Some(0),
             "1" => Some(1),
             other => return bad(format!("'{other}' is not a CID version; use 0 or 1")),
         };
-        Ok(Rewrite { version: version.or(base.map(|_| 1)), codec, base })
+        Ok(Rewrite {
+            version: version.or(base.map(|_| 1)),
+            codec,
+            base,
+        })
     }
 
     /// Converts a CID and formats it (`%s` is the CID; see [`FORMAT_HELP`]).
@@ -131,16 +150,24 @@ impl Rewrite {
         }
         match self.version {
             Some(0) => {
-                let fail = |_| DagError::BadParams { reason: format!("{text} cannot become version 0: {V0_ONLY}") };
+                let fail = |_| DagError::BadParams {
+                    reason: format!("{text} cannot become version 0: {V0_ONLY}"),
+                };
                 if Codec::from(cid.codec()) != Codec::DagPb {
-                    return Err(DagError::BadParams { reason: format!("{text} cannot become version 0: {V0_ONLY}") });
+                    return Err(DagError::BadParams {
+                        reason: format!("{text} cannot become version 0: {V0_ONLY}"),
+                    });
                 }
                 cid = Cid::new_v0(*cid.hash()).map_err(fail)?;
             }
             Some(_) => cid = v1(&cid),
             None => {}
         }
-        let own = if cid.version() == ::cid::Version::V0 { Base::Base58Btc } else { base_of(text) };
+        let own = if cid.version() == ::cid::Version::V0 {
+            Base::Base58Btc
+        } else {
+            base_of(text)
+        };
         written(&cid, self.base.unwrap_or(own), format)
     }
 }
@@ -156,7 +183,10 @@ likewise; %s %S CID likewise; %P prefix (version-codec-hash-length)";
 pub fn parse(text: &str) -> Result<Cid, DagError> {
     cid::decode_text(text).map_err(|reason| {
         let shown = text.chars().take(80).collect();
-        DagError::Cid(CidError::Malformed { text: shown, reason })
+        DagError::Cid(CidError::Malformed {
+            text: shown,
+            reason,
+        })
     })
 }
 
@@ -165,7 +195,10 @@ fn base_of(text: &str) -> Base {
     if is_v0(text) {
         return Base::Base58Btc;
     }
-    text.chars().next().and_then(|letter| Base::from_code(letter).ok()).unwrap_or(Base::Base32Lower)
+    text.chars()
+        .next()
+        .and_then(|letter| Base::from_code(letter).ok())
+        .unwrap_or(Base::Base32Lower)
 }
 
 fn codec_name(code: u64) -> String {
@@ -178,7 +211,13 @@ fn hash_name(code: u64) -> String {
 
 fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
     let bad = |reason: String| DagError::BadParams { reason };
-    let encode = |bytes: &[u8], bare: bool| if bare { base.encode(bytes) } else { multibase::encode(base, bytes) };
+    let encode = |bytes: &[u8], bare: bool| {
+        if bare {
+            base.encode(bytes)
+        } else {
+            multibase::encode(base, bytes)
+        }
+    };
     let version = u64::from(cid.version());
     let (codec, hash) = (cid.codec(), cid.hash());
     let mut out = String::new();
@@ -188,7 +227,9 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
             out.push(c);
             continue;
         }
-        let kind = chars.next().ok_or_else(|| bad("the format string ends in the middle of a specifier".into()))?;
+        let kind = chars
+            .next()
+            .ok_or_else(|| bad("the format string ends in the middle of a specifier".into()))?;
         match kind {
             '%' => out.push('%'),
             'b' => out.push_str(base_name(base)),
@@ -206,9 +247,16 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
             's' | 'S' => out.push_str(&encode(&cid.to_bytes(), kind == 'S')),
             'P' => {
                 let (codec, name) = (codec_name(codec), hash_name(hash.code()));
-                out.push_str(&format!("cidv{version}-{codec}-{name}-{}", hash.digest().len()));
+                out.push_str(&format!(
+                    "cidv{version}-{codec}-{name}-{}",
+                    hash.digest().len()
+                ));
             }
-            other => return Err(bad(format!("unrecognized specifier in format string: %{other}"))),
+            other => {
+                return Err(bad(format!(
+                    "unrecognized specifier in format string: %{other}"
+                )));
+            }
         }
     }
     Ok(out)
@@ -236,15 +284,31 @@ pub struct CidParts {
 /// Parses a CID into its parts.
 pub fn inspect(text: &str) -> Result<CidParts, DagError> {
     let cid = parse(text)?;
-    let base = if cid.version() == ::cid::Version::V0 { Base::Base58Btc } else { base_of(text) };
+    let base = if cid.version() == ::cid::Version::V0 {
+        Base::Base58Btc
+    } else {
+        base_of(text)
+    };
     let hash = cid.hash();
-    let v1_base = if cid.codec() == LIBP2P_KEY { Base::Base36Lower } else { Base::Base32Lower };
-    let v0 = (Codec::from(cid.codec()) == Codec::DagPb).then(|| Cid::new_v0(*hash).ok()).flatten();
+    let v1_base = if cid.codec() == LIBP2P_KEY {
+        Base::Base36Lower
+    } else {
+        Base::Base32Lower
+    };
+    let v0 = (Codec::from(cid.codec()) == Codec::DagPb)
+        .then(|| Cid::new_v0(*hash).ok())
+        .flatten();
     Ok(CidParts {
         version: u64::from(cid.version()) as u8,
         base: (base.code(), base_name(base)),
-        codec: (cid.codec(), names::codec(cid.codec()).unwrap_or("unknown").to_owned()),
-        hash: (hash.code(), names::hash(hash.code()).unwrap_or_else(|| "unknown".into())),
+        codec: (
+            cid.codec(),
+            names::codec(cid.codec()).unwrap_or("unknown").to_owned(),
+        ),
+        hash: (
+            hash.code(),
+            names::hash(hash.code()).unwrap_or_else(|| "unknown".into()),
+        ),
         digest: hash.digest().to_vec(),
         v0: v0.map(|cid| cid.to_string()),
         v1: in_base(&v1(&cid), v1_base),
@@ -262,8 +326,14 @@ pub fn of_peer(peer: &crate::base::PeerId, base: Base) -> Option<String> {
 
 /// Parses a PeerId from its own text or from a CID.
 pub fn peer_named(text: &str) -> Option<crate::base::PeerId> {
-    let key = || cid::parse(text).ok().filter(|cid| cid.codec() == LIBP2P_KEY);
-    id_text::decode(text).ok().or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
+    let key = || {
+        cid::parse(text)
+            .ok()
+            .filter(|cid| cid.codec() == LIBP2P_KEY)
+    };
+    id_text::decode(text)
+        .ok()
+        .or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
 }
 
 #[allow(deprecated)]
@@ -278,11 +348,20 @@ mod tests {
 
     #[test]
     fn peer_ids_are_read_in_every_way_they_are_written() {
-        let peer: crate::base::PeerId = "12D3KooWRkdQ86bx6K6FQusWe5srW6XBH94VBBj6vYkWGMZQ99wT".parse().unwrap();
+        let peer: crate::base::PeerId = "12D3KooWRkdQ86bx6K6FQusWe5srW6XBH94VBBj6vYkWGMZQ99wT"
+            .parse()
+            .unwrap();
         for base in [Base::Base36Lower, Base::Base32Lower] {
             assert_eq!(peer_named(&of_peer(&peer, base).unwrap()), Some(peer));
         }
-        assert_eq!((peer_named(&peer.to_string()), peer_named(V1), peer_named("x")), (Some(peer), None, None));
+        assert_eq!(
+            (
+                peer_named(&peer.to_string()),
+                peer_named(V1),
+                peer_named("x")
+            ),
+            (Some(peer), None, None)
+        );
     }
 
     #[test]
@@ -302,15 +381,46 @@ mod tests {
     fn formats_are_kubos() {
         let as_is = Rewrite::default();
         assert_eq!(
-            as_is.apply(V0, "%s %b %B %v %V %c %C %h %H %L %P %%").unwrap(),
-            format!("{V0} base58btc z cidv0 0 dag-pb 112 sha2-256 18 32 cidv0-dag-pb-sha2-256-32 %")
+            as_is
+                .apply(V0, "%s %b %B %v %V %c %C %h %H %L %P %%")
+                .unwrap(),
+            format!(
+                "{V0} base58btc z cidv0 0 dag-pb 112 sha2-256 18 32 cidv0-dag-pb-sha2-256-32 %"
+            )
         );
-        assert_eq!(Rewrite::parse("1", "", "base32").unwrap().apply(V0, "%s").unwrap(), V1);
-        let own = Rewrite::parse("1", "", "").unwrap().apply(V0, "%s").unwrap();
-        assert_eq!(own, "zdj7WbTaiJT1fgatdet9Ei9iDB5hdCxkbVyhyh8YTUnXMiwYi", "what Kubo says");
-        assert_eq!(Rewrite::parse("0", "", "").unwrap().apply(V1, "%s").unwrap(), V0);
-        assert_eq!(Rewrite::parse("", "", "base32").unwrap().apply(V0, "%S").unwrap(), V1[1..]);
-        let raw = Rewrite::parse("", "raw", "").unwrap().apply(V1, "%P").unwrap();
+        assert_eq!(
+            Rewrite::parse("1", "", "base32")
+                .unwrap()
+                .apply(V0, "%s")
+                .unwrap(),
+            V1
+        );
+        let own = Rewrite::parse("1", "", "")
+            .unwrap()
+            .apply(V0, "%s")
+            .unwrap();
+        assert_eq!(
+            own, "zdj7WbTaiJT1fgatdet9Ei9iDB5hdCxkbVyhyh8YTUnXMiwYi",
+            "what Kubo says"
+        );
+        assert_eq!(
+            Rewrite::parse("0", "", "")
+                .unwrap()
+                .apply(V1, "%s")
+                .unwrap(),
+            V0
+        );
+        assert_eq!(
+            Rewrite::parse("", "", "base32")
+                .unwrap()
+                .apply(V0, "%S")
+                .unwrap(),
+            V1[1..]
+        );
+        let raw = Rewrite::parse("", "raw", "")
+            .unwrap()
+            .apply(V1, "%P")
+            .unwrap();
         assert_eq!(raw, "cidv1-raw-sha2-256-32");
         assert!(Rewrite::parse("0", "raw", "").is_err());
         assert!(Rewrite::parse("0", "", "base32").is_err());
@@ -318,7 +428,10 @@ mod tests {
         assert!(
             Rewrite::parse("0", "", "")
                 .unwrap()
-                .apply("bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e", "%s")
+                .apply(
+                    "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e",
+                    "%s"
+                )
                 .is_err()
         );
         assert!(as_is.apply(V0, "%x").is_err());
@@ -328,11 +441,17 @@ mod tests {
     #[test]
     fn cids_are_taken_apart() {
         let parts = inspect(V0).unwrap();
-        assert_eq!((parts.version, parts.base, parts.codec), (0, ('z', "base58btc"), (112, "dag-pb".into())));
+        assert_eq!(
+            (parts.version, parts.base, parts.codec),
+            (0, ('z', "base58btc"), (112, "dag-pb".into()))
+        );
         assert_eq!((parts.v0.as_deref(), parts.v1.as_str()), (Some(V0), V1));
         assert_eq!(parts.digest.len(), 32);
         let raw = inspect("bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e").unwrap();
-        assert_eq!((raw.base, raw.codec, raw.v0), (('b', "base32"), (85, "raw".into()), None));
+        assert_eq!(
+            (raw.base, raw.codec, raw.v0),
+            (('b', "base32"), (85, "raw".into()), None)
+        );
         assert!(inspect("nonsense").is_err());
     }
 

@@ -20,7 +20,9 @@ pub(crate) fn decoding_cost(cid: &Cid, block: &[u8]) -> usize {
 /// The size of the data in a UnixFS leaf, which begins with DAG-PB's field `Data`, and in it `Type` and `Data`.
 fn leaf_data_bytes(block: &[u8]) -> Option<usize> {
     let (length, rest) = decode::usize(block.strip_prefix(&[0x0a])?).ok()?;
-    let [0x08, 0 | 2, 0x12, data @ ..] = rest.get(..length)? else { return None };
+    let [0x08, 0 | 2, 0x12, data @ ..] = rest.get(..length)? else {
+        return None;
+    };
 
     let (length, rest) = decode::usize(data).ok()?;
     (length <= rest.len()).then_some(length)

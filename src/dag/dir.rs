@@ -19,7 +19,10 @@ pub const MAX_TARGET_BYTES: usize = 4096;
 /// system.
 pub fn check_name(name: &[u8]) -> Result<(), DagError> {
     if name.len() > MAX_NAME_BYTES {
-        return Err(DagError::BadName { name: printable(name), reason: "it is longer than 255 bytes" });
+        return Err(DagError::BadName {
+            name: printable(name),
+            reason: "it is longer than 255 bytes",
+        });
     }
     check_entry(name)
 }
@@ -33,12 +36,19 @@ pub fn check_entry(name: &[u8]) -> Result<(), DagError> {
         _ if name.contains(&0) => "it contains a NUL byte",
         _ => return Ok(()),
     };
-    Err(DagError::BadName { name: printable(name), reason })
+    Err(DagError::BadName {
+        name: printable(name),
+        reason,
+    })
 }
 
 /// A name as text for messages: shortened, with control characters and invalid UTF-8 replaced.
 pub fn printable(name: &[u8]) -> String {
-    String::from_utf8_lossy(name).chars().take(80).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    String::from_utf8_lossy(name)
+        .chars()
+        .take(80)
+        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
+        .collect()
 }
 
 /// Collects a directory's entries in any order.
@@ -83,21 +93,41 @@ impl DirBuilder {
     pub fn build(mut self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         params.validate()?;
         let bytes = params.directory_bytes(&self.attributes);
-        let bytes = self.links.iter().fold(bytes, |sum, l| sum + params.entry_bytes(&l.name, &l.cid, l.tsize));
+        let bytes = self.links.iter().fold(bytes, |sum, l| {
+            sum + params.entry_bytes(&l.name, &l.cid, l.tsize)
+        });
         if params.must_shard(bytes, self.links.len()) {
-            return Err(DagError::WouldShard { bytes, limit: params.hamt_threshold_bytes });
+            return Err(DagError::WouldShard {
+                bytes,
+                limit: params.hamt_threshold_bytes,
+            });
         }
         self.links.sort_by(|a, b| a.name.cmp(&b.name));
-        if let Some(pair) = self.links.windows(2).find(|pair| pair[0].name == pair[1].name) {
-            return Err(DagError::BadName { name: printable(&pair[0].name), reason: "two entries have it" });
+        if let Some(pair) = self
+            .links
+            .windows(2)
+            .find(|pair| pair[0].name == pair[1].name)
+        {
+            return Err(DagError::BadName {
+                name: printable(&pair[0].name),
+                reason: "two entries have it",
+            });
         }
         let message = UnixFs::with_attributes(DataType::Directory, &self.attributes).encode();
-        PbNode { links: self.links, data: Some(message.into()) }.into_block(params)
+        PbNode {
+            links: self.links,
+            data: Some(message.into()),
+        }
+        .into_block(params)
     }
 }
 
 /// The node of a symbolic link. Errors when the target is empty, too long or contains NUL.
-pub fn symlink(params: &ImportParams, target: &[u8], attributes: &Attributes) -> Result<LinkedBlock, DagError> {
+pub fn symlink(
+    params: &ImportParams,
+    target: &[u8],
+    attributes: &Attributes,
+) -> Result<LinkedBlock, DagError> {
     if target.is_empty() || target.contains(&0) || target.len() > MAX_TARGET_BYTES {
         return Err(DagError::BadName {
             name: printable(target),
@@ -107,6 +137,12 @@ pub fn symlink(params: &ImportParams, target: &[u8], attributes: &Attributes) ->
     params.validate()?;
     let mut message = UnixFs::with_attributes(DataType::Symlink, attributes);
     message.data = Some(Bytes::copy_from_slice(target));
-    let node = PbNode { links: Vec::new(), data: Some(message.encode().into()) };
-    Ok(LinkedBlock { block: params.pb_block(node.encode())?, links: Vec::new() })
+    let node = PbNode {
+        links: Vec::new(),
+        data: Some(message.encode().into()),
+    };
+    Ok(LinkedBlock {
+        block: params.pb_block(node.encode())?,
+        links: Vec::new(),
+    })
 }

@@ -90,13 +90,24 @@ pub fn like(params: &ImportParams, cid: &Cid) -> Result<ImportParams, DagError> 
         Hash::Identity => (Hash::Sha2_256, Some(MAX_IDENTITY_BYTES)),
         hash => (hash, None),
     };
-    Ok(ImportParams { cid_version, hash, inline, ..params.clone() })
+    Ok(ImportParams {
+        cid_version,
+        hash,
+        inline,
+        ..params.clone()
+    })
 }
 
 impl Edit {
     /// Adds an entry to the directory `root`, or replaces the one with its name. `tsize` is the size of the whole DAG
     /// below it. `params` are used for directories, with the CID version and hash function of `root`.
-    pub fn put(params: ImportParams, root: Cid, name: &[u8], cid: Cid, tsize: u64) -> Result<Self, DagError> {
+    pub fn put(
+        params: ImportParams,
+        root: Cid,
+        name: &[u8],
+        cid: Cid,
+        tsize: u64,
+    ) -> Result<Self, DagError> {
         Self::new(params, root, name, Some((cid, tsize)))
     }
 
@@ -105,10 +116,23 @@ impl Edit {
         Self::new(params, root, name, None)
     }
 
-    fn new(params: ImportParams, root: Cid, name: &[u8], put: Option<(Cid, u64)>) -> Result<Self, DagError> {
+    fn new(
+        params: ImportParams,
+        root: Cid,
+        name: &[u8],
+        put: Option<(Cid, u64)>,
+    ) -> Result<Self, DagError> {
         check_name(name)?;
         params.validate()?;
-        Ok(Edit { params, name: name.to_vec(), put, at_least: 0, root, path: Vec::new(), stage: Stage::Path(root) })
+        Ok(Edit {
+            params,
+            name: name.to_vec(),
+            put,
+            at_least: 0,
+            root,
+            path: Vec::new(),
+            stage: Stage::Path(root),
+        })
     }
 
     /// Sets the lower bound of the directory's size from [`Edited::at_least`].
@@ -123,7 +147,9 @@ impl Edit {
             Stage::Path(cid) => vec![*cid],
             Stage::Measure(measure) => {
                 while measure.requested.len() < MEASURE_AHEAD {
-                    let Some(cid) = measure.waiting.pop_front() else { break };
+                    let Some(cid) = measure.waiting.pop_front() else {
+                        break;
+                    };
                     measure.requested.push(cid);
                 }
                 measure.requested.clone()
@@ -145,7 +171,13 @@ impl Edit {
         match &mut self.stage {
             Stage::Path(wanted) if wanted == cid => self.step(*cid, bytes),
             Stage::Measure(measure) => {
-                let Some(at) = measure.requested.iter().position(|requested| requested == cid) else { return Ok(()) };
+                let Some(at) = measure
+                    .requested
+                    .iter()
+                    .position(|requested| requested == cid)
+                else {
+                    return Ok(());
+                };
                 measure.requested.swap_remove(at);
                 measure.count(&self.params, Shard::decode(cid, bytes)?, None)?;
                 self.decide()
@@ -158,12 +190,22 @@ impl Edit {
     fn step(&mut self, cid: Cid, bytes: &Bytes) -> Result<(), DagError> {
         if self.path.is_empty() {
             let node = PbNode::decode_shared(bytes)?;
-            let none = || DagError::malformed("unixfs", format!("{cid} is a dag-pb node without unixfs data"));
+            let none = || {
+                DagError::malformed(
+                    "unixfs",
+                    format!("{cid} is a dag-pb node without unixfs data"),
+                )
+            };
             let message = UnixFs::decode(node.data.as_ref().ok_or_else(none)?)?;
             match message.kind {
                 DataType::Directory => return self.plain(node, message.attributes()),
                 DataType::HamtShard => {}
-                other => return Err(DagError::NotADirectory { cid: Box::new(cid), found: other.as_str() }),
+                other => {
+                    return Err(DagError::NotADirectory {
+                        cid: Box::new(cid),
+                        found: other.as_str(),
+                    });
+                }
             }
         }
         let shard = Shard::decode(&cid, bytes)?;
@@ -177,7 +219,9 @@ impl Edit {
             ));
         }
         let level = self.path.len();
-        let slot = shard.slot_of(&self.name, level).ok_or_else(|| self.hash_collision())?;
+        let slot = shard
+            .slot_of(&self.name, level)
+            .ok_or_else(|| self.hash_collision())?;
         let found = shard.get(slot).cloned();
         self.path.push(OpenShard { cid, shard });
         match found {
@@ -199,7 +243,11 @@ impl Edit {
 
     /// Changes a directory of a single node.
     fn plain(&mut self, mut node: PbNode, attributes: Attributes) -> Result<(), DagError> {
-        let old = node.links.iter().find(|link| link.name == self.name).cloned();
+        let old = node
+            .links
+            .iter()
+            .find(|link| link.name == self.name)
+            .cloned();
         let old = old.map(|PbLink { name, cid, tsize }| DirEntry { name, cid, tsize });
         if old.is_none() && self.put.is_none() {
             return Err(self.no_entry());
@@ -208,32 +256,58 @@ impl Edit {
         let params = like(&self.params, &self.root)?;
         let mut blocks = Vec::new();
         if let Some((cid, tsize)) = self.put {
-            node.links.push(PbLink { cid, name: self.name.clone(), tsize });
-            let count = if old.is_none() { node.links.len() } else { 0 };
-            let bytes = node.links.iter().fold(params.directory_bytes(&attributes), |sum, link| {
-                sum.saturating_add(params.entry_bytes(&link.name, &link.cid, link.tsize))
+            node.links.push(PbLink {
+                cid,
+                name: self.name.clone(),
+                tsize,
             });
+            let count = if old.is_none() { node.links.len() } else { 0 };
+            let bytes = node
+                .links
+                .iter()
+                .fold(params.directory_bytes(&attributes), |sum, link| {
+                    sum.saturating_add(params.entry_bytes(&link.name, &link.cid, link.tsize))
+                });
             if params.must_shard(bytes, count) {
                 let mut builder = HamtBuilder::new().with_attributes(attributes);
-                node.links.into_iter().try_for_each(|link| builder.add(link.name, link.cid, link.tsize))?;
+                node.links
+                    .into_iter()
+                    .try_for_each(|link| builder.add(link.name, link.cid, link.tsize))?;
                 let (cid, tsize) = builder.build(&params, &mut |block| {
                     blocks.push(block);
                     Ok(())
                 })?;
-                return self.done(Edited { cid, tsize, blocks, old, at_least: Some(bytes) });
+                return self.done(Edited {
+                    cid,
+                    tsize,
+                    blocks,
+                    old,
+                    at_least: Some(bytes),
+                });
             }
         }
         node.links.sort_by(|a, b| a.name.cmp(&b.name));
         let (block, tsize) = node.into_block(&params)?;
         let cid = *block.block.cid();
         blocks.push(block);
-        self.done(Edited { cid, tsize, blocks, old, at_least: None })
+        self.done(Edited {
+            cid,
+            tsize,
+            blocks,
+            old,
+            at_least: None,
+        })
     }
 
     /// After the path is read: decides whether the directory may now fit into one node.
     fn measure(&mut self, old: Option<DirEntry>) -> Result<(), DagError> {
-        let bytes = |entry: &DirEntry| self.params.entry_bytes(&entry.name, &entry.cid, entry.tsize) as i64;
-        let added = self.put.map_or(0, |(cid, tsize)| self.params.entry_bytes(&self.name, &cid, tsize) as i64);
+        let bytes = |entry: &DirEntry| {
+            self.params
+                .entry_bytes(&entry.name, &entry.cid, entry.tsize) as i64
+        };
+        let added = self.put.map_or(0, |(cid, tsize)| {
+            self.params.entry_bytes(&self.name, &cid, tsize) as i64
+        });
         let delta = added - old.as_ref().map_or(0, bytes);
         let known = self.at_least.saturating_add_signed(delta);
         let limit = self.params.hamt_threshold_bytes;
@@ -246,7 +320,9 @@ impl Edit {
             let at_least = (self.at_least > 0).then_some(known);
             return self.write(old, at_least);
         }
-        let base = self.path.first().map_or(0, |root| self.params.directory_bytes(&root.shard.attributes));
+        let base = self.path.first().map_or(0, |root| {
+            self.params.directory_bytes(&root.shard.attributes)
+        });
         let mut measure = Measure {
             old,
             delta,
@@ -266,9 +342,12 @@ impl Edit {
 
     /// Ends measuring as soon as it is certain whether the directory fits into one node.
     fn decide(&mut self) -> Result<(), DagError> {
-        let Stage::Measure(measure) = &mut self.stage else { return Ok(()) };
+        let Stage::Measure(measure) = &mut self.stage else {
+            return Ok(());
+        };
         let bytes = measure.bytes.saturating_add_signed(measure.delta);
-        let entries = measure.entries.len() + usize::from(self.put.is_some()) - usize::from(measure.old.is_some());
+        let entries = measure.entries.len() + usize::from(self.put.is_some())
+            - usize::from(measure.old.is_some());
         // Measuring up to twice the limit avoids a new measurement at each of many removals.
         let limit = self.params.hamt_threshold_bytes;
         let enough = match self.params.size_estimation {
@@ -292,15 +371,33 @@ impl Edit {
 
     /// Writes all entries into one node.
     fn flatten(&mut self, old: Option<DirEntry>, entries: Vec<DirEntry>) -> Result<(), DagError> {
-        let attributes = self.path.first().map(|root| root.shard.attributes).unwrap_or_default();
+        let attributes = self
+            .path
+            .first()
+            .map(|root| root.shard.attributes)
+            .unwrap_or_default();
         let params = like(&self.params, &self.root)?;
         let mut dir = DirBuilder::new().with_attributes(attributes);
-        let put = self.put.map(|(cid, tsize)| DirEntry { name: self.name.clone(), cid, tsize });
-        for entry in entries.into_iter().filter(|entry| entry.name != self.name).chain(put) {
+        let put = self.put.map(|(cid, tsize)| DirEntry {
+            name: self.name.clone(),
+            cid,
+            tsize,
+        });
+        for entry in entries
+            .into_iter()
+            .filter(|entry| entry.name != self.name)
+            .chain(put)
+        {
             dir.add(entry.name, entry.cid, entry.tsize)?;
         }
         let (block, tsize) = dir.build(&params)?;
-        self.done(Edited { cid: *block.block.cid(), tsize, blocks: vec![block], old, at_least: None })
+        self.done(Edited {
+            cid: *block.block.cid(),
+            tsize,
+            blocks: vec![block],
+            old,
+            at_least: None,
+        })
     }
 
     /// Writes the shards on the path.
@@ -308,16 +405,28 @@ impl Edit {
         let mut blocks = Vec::new();
         let mut path = std::mem::take(&mut self.path);
         // The new content of the slot in the parent shard.
-        let mut replace = self.put.map(|(cid, tsize)| Slot::Entry(DirEntry { name: self.name.clone(), cid, tsize }));
+        let mut replace = self.put.map(|(cid, tsize)| {
+            Slot::Entry(DirEntry {
+                name: self.name.clone(),
+                cid,
+                tsize,
+            })
+        });
         let mut root = None;
         for level in (0..path.len()).rev() {
-            let Some(OpenShard { cid, mut shard }) = path.pop() else { break };
-            let slot = shard.slot_of(&self.name, level).ok_or_else(|| self.hash_collision())?;
+            let Some(OpenShard { cid, mut shard }) = path.pop() else {
+                break;
+            };
+            let slot = shard
+                .slot_of(&self.name, level)
+                .ok_or_else(|| self.hash_collision())?;
             let mut params = like(&self.params, &cid)?;
             params.hamt_fanout = shard.fanout();
             replace = match (shard.get(slot), replace) {
                 // Another entry has the same slot: both move one level down.
-                (Some(Slot::Entry(other)), Some(Slot::Entry(entry))) if other.name != entry.name => {
+                (Some(Slot::Entry(other)), Some(Slot::Entry(entry)))
+                    if other.name != entry.name =>
+                {
                     let both = vec![other.clone(), entry];
                     let (cid, tsize) = hamt::shard_of(&params, both, level + 1, &mut |block| {
                         blocks.push(block);
@@ -342,13 +451,21 @@ impl Edit {
             blocks.push(block);
             root = Some((cid, tsize));
             if level > 0 {
-                let above = path.last().and_then(|above| above.shard.slot_of(&self.name, level - 1));
+                let above = path
+                    .last()
+                    .and_then(|above| above.shard.slot_of(&self.name, level - 1));
                 let slot = above.ok_or_else(|| self.hash_collision())?;
                 replace = Some(Slot::Shard { slot, cid, tsize });
             }
         }
         let (cid, tsize) = root.ok_or_else(|| self.hash_collision())?;
-        self.done(Edited { cid, tsize, blocks, old, at_least })
+        self.done(Edited {
+            cid,
+            tsize,
+            blocks,
+            old,
+            at_least,
+        })
     }
 
     fn done(&mut self, edited: Edited) -> Result<(), DagError> {
@@ -358,21 +475,36 @@ impl Edit {
 
     fn no_entry(&self) -> DagError {
         let name = String::from_utf8_lossy(&self.name).into_owned();
-        DagError::NoEntry { cid: Box::new(self.root), name }
+        DagError::NoEntry {
+            cid: Box::new(self.root),
+            name,
+        }
     }
 
     fn hash_collision(&self) -> DagError {
-        DagError::BadName { name: printable(&self.name), reason: "its hash is the same as another name's" }
+        DagError::BadName {
+            name: printable(&self.name),
+            reason: "its hash is the same as another name's",
+        }
     }
 }
 
 impl Measure {
     /// Counts a shard's entries; `counted` is its child that is counted separately.
-    fn count(&mut self, params: &ImportParams, shard: Shard, counted: Option<Cid>) -> Result<(), DagError> {
+    fn count(
+        &mut self,
+        params: &ImportParams,
+        shard: Shard,
+        counted: Option<Cid>,
+    ) -> Result<(), DagError> {
         self.seen += 1;
         if self.seen + self.waiting.len() > MAX_MEASURED {
             let (count, limit) = ((self.seen + self.waiting.len()) as u64, MAX_MEASURED as u64);
-            return Err(DagError::TooLarge { what: "shards of a directory that is measured", count, limit });
+            return Err(DagError::TooLarge {
+                what: "shards of a directory that is measured",
+                count,
+                limit,
+            });
         }
         let mut skip = counted;
         for slot in shard.slots {
@@ -411,21 +543,30 @@ mod tests {
     }
 
     /// A new directory with these entries.
-    fn built(params: &ImportParams, entries: &BTreeMap<Vec<u8>, (Cid, u64)>, store: &mut Store) -> Cid {
-        let bytes = entries.iter().fold(params.directory_bytes(&Attributes::default()), |sum, (name, (cid, tsize))| {
-            sum + params.entry_bytes(name, cid, *tsize)
-        });
+    fn built(
+        params: &ImportParams,
+        entries: &BTreeMap<Vec<u8>, (Cid, u64)>,
+        store: &mut Store,
+    ) -> Cid {
+        let bytes = entries.iter().fold(
+            params.directory_bytes(&Attributes::default()),
+            |sum, (name, (cid, tsize))| sum + params.entry_bytes(name, cid, *tsize),
+        );
         let mut put = |block: LinkedBlock| {
             store.insert(*block.block.cid(), block.block.data().clone());
             Ok(())
         };
         if params.must_shard(bytes, entries.len()) {
             let mut builder = HamtBuilder::new();
-            entries.iter().for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
+            entries
+                .iter()
+                .for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
             return builder.build(params, &mut put).unwrap().0;
         }
         let mut builder = DirBuilder::new();
-        entries.iter().for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
+        entries
+            .iter()
+            .for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
         let (block, _) = builder.build(params).unwrap();
         put(block.clone()).unwrap();
         *block.block.cid()
@@ -447,24 +588,43 @@ mod tests {
         let edited = edit.finish().unwrap();
         for block in &edited.blocks {
             store.insert(*block.block.cid(), block.block.data().clone());
-            assert_eq!(block.links, crate::dag::links(block.block.cid(), block.block.data()).unwrap());
+            assert_eq!(
+                block.links,
+                crate::dag::links(block.block.cid(), block.block.data()).unwrap()
+            );
         }
         Ok((edited, read))
     }
 
     fn params() -> impl Strategy<Value = ImportParams> {
-        let estimation =
-            prop_oneof![Just(SizeEstimation::Links), Just(SizeEstimation::Block), Just(SizeEstimation::Disabled)];
-        (estimation, 0u8..2, prop::sample::select(vec![8usize, 16, 256, 1024]), 60u64..2500, 0usize..30).prop_map(
-            |(size_estimation, cid_version, hamt_fanout, hamt_threshold_bytes, max_directory_links)| ImportParams {
-                size_estimation,
-                cid_version,
-                hamt_fanout,
-                hamt_threshold_bytes,
-                max_directory_links,
-                ..ImportParams::default()
-            },
+        let estimation = prop_oneof![
+            Just(SizeEstimation::Links),
+            Just(SizeEstimation::Block),
+            Just(SizeEstimation::Disabled)
+        ];
+        (
+            estimation,
+            0u8..2,
+            prop::sample::select(vec![8usize, 16, 256, 1024]),
+            60u64..2500,
+            0usize..30,
         )
+            .prop_map(
+                |(
+                    size_estimation,
+                    cid_version,
+                    hamt_fanout,
+                    hamt_threshold_bytes,
+                    max_directory_links,
+                )| ImportParams {
+                    size_estimation,
+                    cid_version,
+                    hamt_fanout,
+                    hamt_threshold_bytes,
+                    max_directory_links,
+                    ..ImportParams::default()
+                },
+            )
     }
 
     proptest! {
@@ -541,34 +701,60 @@ mod tests {
         // The first removal measures, those that follow need not.
         let mut at_least = 0;
         for n in 0..1000 {
-            let edit = Edit::remove(params.clone(), root, format!("file-{n}").as_bytes()).unwrap().knowing(at_least);
+            let edit = Edit::remove(params.clone(), root, format!("file-{n}").as_bytes())
+                .unwrap()
+                .knowing(at_least);
             let (edited, read) = run(edit, &mut store).unwrap();
             (root, at_least) = (edited.cid, edited.at_least.unwrap());
             model.remove(format!("file-{n}").as_bytes());
-            assert!(if n == 0 { read < 150 } else { read <= 5 }, "removal {n} read {read} blocks");
+            assert!(
+                if n == 0 { read < 150 } else { read <= 5 },
+                "removal {n} read {read} blocks"
+            );
         }
         assert_eq!(root, built(&params, &model, &mut store));
     }
 
     #[test]
     fn a_directory_keeps_its_attributes_when_it_is_sharded_and_flattened() {
-        let params = ImportParams { hamt_threshold_bytes: 100, cid_version: 1, ..ImportParams::default() };
-        let attributes = Attributes { mode: Some(0o750), mtime: Some((1_700_000_000, 5)) };
-        let (empty, _) = DirBuilder::new().with_attributes(attributes).build(&params).unwrap();
+        let params = ImportParams {
+            hamt_threshold_bytes: 100,
+            cid_version: 1,
+            ..ImportParams::default()
+        };
+        let attributes = Attributes {
+            mode: Some(0o750),
+            mtime: Some((1_700_000_000, 5)),
+        };
+        let (empty, _) = DirBuilder::new()
+            .with_attributes(attributes)
+            .build(&params)
+            .unwrap();
         let first = *empty.block.cid();
         let mut store = Store::from([(first, empty.block.data().clone())]);
         let mut root = first;
         for n in 0..10u64 {
             let name = n.to_string();
-            root = run(Edit::put(params.clone(), root, name.as_bytes(), cid(n, true), n).unwrap(), &mut store)
-                .unwrap()
-                .0
-                .cid;
+            root = run(
+                Edit::put(params.clone(), root, name.as_bytes(), cid(n, true), n).unwrap(),
+                &mut store,
+            )
+            .unwrap()
+            .0
+            .cid;
         }
-        assert_eq!(Shard::decode(&root, &store[&root]).unwrap().attributes, attributes);
+        assert_eq!(
+            Shard::decode(&root, &store[&root]).unwrap().attributes,
+            attributes
+        );
         for n in 0..10u64 {
-            root =
-                run(Edit::remove(params.clone(), root, n.to_string().as_bytes()).unwrap(), &mut store).unwrap().0.cid;
+            root = run(
+                Edit::remove(params.clone(), root, n.to_string().as_bytes()).unwrap(),
+                &mut store,
+            )
+            .unwrap()
+            .0
+            .cid;
         }
         assert_eq!(root, first);
     }

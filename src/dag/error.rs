@@ -33,7 +33,9 @@ pub enum DagError {
         limit: u64,
     },
     /// The sizes in a file's nodes contradict each other.
-    #[error("the sizes in the file's nodes disagree at {cid}: {declared} bytes declared, {actual} found")]
+    #[error(
+        "the sizes in the file's nodes disagree at {cid}: {declared} bytes declared, {actual} found"
+    )]
     SizeMismatch {
         /// The node.
         cid: Box<Cid>,
@@ -43,7 +45,9 @@ pub enum DagError {
         actual: u64,
     },
     /// The directory does not fit into one node; [`super::hamt`] builds a sharded one.
-    #[error("the directory is too large for one node ({bytes} bytes of names and links, at most {limit}); shard it")]
+    #[error(
+        "the directory is too large for one node ({bytes} bytes of names and links, at most {limit}); shard it"
+    )]
     WouldShard {
         /// Bytes of names and CIDs.
         bytes: u64,
@@ -120,7 +124,10 @@ pub enum DagError {
 
 impl DagError {
     pub(crate) fn malformed(codec: &'static str, reason: impl Into<String>) -> Self {
-        DagError::Malformed { codec, reason: reason.into() }
+        DagError::Malformed {
+            codec,
+            reason: reason.into(),
+        }
     }
 }
 

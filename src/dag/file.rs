@@ -41,8 +41,18 @@ pub fn leaf_with(
     } else {
         params.pb_block(wrap_leaf(params, &chunk, attributes))?
     };
-    let root = FileRoot { cid: *block.cid(), tsize: block.data().len() as u64, size };
-    Ok((LinkedBlock { block, links: Vec::new() }, root))
+    let root = FileRoot {
+        cid: *block.cid(),
+        tsize: block.data().len() as u64,
+        size,
+    };
+    Ok((
+        LinkedBlock {
+            block,
+            links: Vec::new(),
+        },
+        root,
+    ))
 }
 
 /// Encodes a DAG-PB node and its UnixFS message together, so that the data is copied only once.
@@ -55,10 +65,16 @@ fn wrap_leaf(params: &ImportParams, chunk: &[u8], attributes: &Attributes) -> Ve
     // Attributes are the last fields, so they are appended to the message without them.
     let tail = match attributes.is_empty() {
         true => Vec::new(),
-        false => UnixFs::with_attributes(kind, attributes).encode().split_off(2),
+        false => UnixFs::with_attributes(kind, attributes)
+            .encode()
+            .split_off(2),
     };
     let len = chunk.len() as u64;
-    let data_field = if chunk.is_empty() { 0 } else { 1 + wire::varint_len(len) + chunk.len() };
+    let data_field = if chunk.is_empty() {
+        0
+    } else {
+        1 + wire::varint_len(len) + chunk.len()
+    };
     let message = 2 + data_field + 1 + wire::varint_len(len) + tail.len();
     let mut out = Vec::with_capacity(message + 8);
     wire::put_varint(&mut out, 1 << 3 | 2);
@@ -132,7 +148,11 @@ fn insert(
             levels.push(Vec::new());
         }
         let full = levels[level].len() == params.max_file_links;
-        let node = if full { Some(join(params, std::mem::take(&mut levels[level]), NONE, out)?) } else { None };
+        let node = if full {
+            Some(join(params, std::mem::take(&mut levels[level]), NONE, out)?)
+        } else {
+            None
+        };
         levels[level].push(item);
         match node {
             Some(node) => (item, level) = (node, level + 1),
@@ -151,11 +171,20 @@ fn finish(
     loop {
         let top = level + 1 == levels.len();
         match (top, levels[level].as_slice()) {
-            (true, []) => return Err(DagError::BadParams { reason: "a file has at least one leaf".into() }),
+            (true, []) => {
+                return Err(DagError::BadParams {
+                    reason: "a file has at least one leaf".into(),
+                });
+            }
             (true, [root]) => return Ok(*root),
             _ => {}
         }
-        let node = join(params, std::mem::take(&mut levels[level]), if top { attributes } else { NONE }, out)?;
+        let node = join(
+            params,
+            std::mem::take(&mut levels[level]),
+            if top { attributes } else { NONE },
+            out,
+        )?;
         if top {
             return Ok(node);
         }
@@ -165,7 +194,10 @@ fn finish(
 }
 
 /// The attributes of nodes other than the root.
-pub(super) const NONE: &Attributes = &Attributes { mode: None, mtime: None };
+pub(super) const NONE: &Attributes = &Attributes {
+    mode: None,
+    mtime: None,
+};
 
 /// Builds the inner node of these children.
 pub(super) fn join(
@@ -180,10 +212,24 @@ pub(super) fn join(
     message.filesize = Some(size);
     let links: Vec<Cid> = children.iter().map(|child| child.cid).collect();
     let below: u64 = children.iter().map(|child| child.tsize).sum();
-    let pb_links = children.into_iter().map(|c| PbLink { cid: c.cid, name: Vec::new(), tsize: c.tsize }).collect();
-    let node = PbNode { links: pb_links, data: Some(message.encode().into()) };
+    let pb_links = children
+        .into_iter()
+        .map(|c| PbLink {
+            cid: c.cid,
+            name: Vec::new(),
+            tsize: c.tsize,
+        })
+        .collect();
+    let node = PbNode {
+        links: pb_links,
+        data: Some(message.encode().into()),
+    };
     let block = params.pb_block(node.encode())?;
-    let root = FileRoot { cid: *block.cid(), tsize: block.data().len() as u64 + below, size };
+    let root = FileRoot {
+        cid: *block.cid(),
+        tsize: block.data().len() as u64 + below,
+        size,
+    };
     out.push(LinkedBlock { block, links });
     Ok(root)
 }
@@ -198,7 +244,10 @@ pub struct FileBuilder {
 impl FileBuilder {
     /// An empty file. Errors on invalid parameters.
     pub fn new(params: ImportParams) -> Result<Self, DagError> {
-        Ok(FileBuilder { tree: TreeBuilder::new(params)?, any: false })
+        Ok(FileBuilder {
+            tree: TreeBuilder::new(params)?,
+            any: false,
+        })
     }
 
     /// Adds the next chunk of a [`super::chunk::Chunker`]; returns the leaf and the inner nodes that are complete.
@@ -214,7 +263,11 @@ impl FileBuilder {
     pub fn finish(mut self) -> Result<(Vec<LinkedBlock>, FileRoot), DagError> {
         // A trickle tree's root is never a leaf.
         let leafless = self.any || self.tree.params.layout == Layout::Trickle;
-        let mut out = if leafless { Vec::new() } else { self.push(Bytes::new())? };
+        let mut out = if leafless {
+            Vec::new()
+        } else {
+            self.push(Bytes::new())?
+        };
         let (rest, root) = self.tree.finish(NONE)?;
         out.extend(rest);
         Ok((out, root))

@@ -29,7 +29,11 @@ pub fn car(data: &[u8]) {
     let whole = read(data, data.len().max(1));
     for piece in [1, 13] {
         let parts = read(data, piece);
-        assert_eq!(parts.as_ref().ok(), whole.as_ref().ok(), "in pieces of {piece}");
+        assert_eq!(
+            parts.as_ref().ok(),
+            whole.as_ref().ok(),
+            "in pieces of {piece}"
+        );
     }
     let Ok(items) = whole else { return };
     let mut again = Vec::new();
@@ -45,7 +49,10 @@ pub fn car(data: &[u8]) {
             }
         }
     }
-    assert_eq!(read(&again, again.len()).expect("what was written is read"), items);
+    assert_eq!(
+        read(&again, again.len()).expect("what was written is read"),
+        items
+    );
 }
 
 /// DAG-PB: the three decoders agree, and nodes survive a round trip.
@@ -53,18 +60,32 @@ pub fn dag_pb(data: &[u8]) {
     let node = PbNode::decode(data);
     let (cids, value) = (pb::link_cids(data), codec::decode(Codec::DagPb, data));
     assert_eq!((node.is_ok(), node.is_ok()), (cids.is_ok(), value.is_ok()));
-    let (Ok(node), Ok(cids), Ok(value)) = (node, cids, value) else { return };
-    assert_eq!(cids, node.links.iter().map(|link| link.cid).collect::<Vec<_>>());
-    assert_eq!(PbNode::decode(&node.encode()).expect("what was written is read"), node);
+    let (Ok(node), Ok(cids), Ok(value)) = (node, cids, value) else {
+        return;
+    };
+    assert_eq!(
+        cids,
+        node.links.iter().map(|link| link.cid).collect::<Vec<_>>()
+    );
+    assert_eq!(
+        PbNode::decode(&node.encode()).expect("what was written is read"),
+        node
+    );
     let canonical = codec::encode(Codec::DagPb, &value).expect("what was read can be written");
     let again = codec::decode(Codec::DagPb, &canonical).expect("what was written is read");
-    assert_eq!(codec::encode(Codec::DagPb, &again).expect("again"), canonical);
+    assert_eq!(
+        codec::encode(Codec::DagPb, &again).expect("again"),
+        canonical
+    );
 }
 
 /// UnixFS messages survive a round trip.
 pub fn unixfs(data: &[u8]) {
     if let Ok(message) = UnixFs::decode(&Bytes::copy_from_slice(data)) {
-        assert_eq!(UnixFs::decode(&message.encode().into()).expect("what was written is read"), message);
+        assert_eq!(
+            UnixFs::decode(&message.encode().into()).expect("what was written is read"),
+            message
+        );
     }
 }
 
@@ -72,12 +93,25 @@ pub fn unixfs(data: &[u8]) {
 /// in the slot of its hash. The input is a block or its fields.
 pub fn hamt(data: &[u8]) {
     let mut input = Input(data);
-    let bytes = if input.byte() & 1 == 0 { Bytes::copy_from_slice(input.0) } else { shard(&mut input) };
-    let Ok(block) = Block::new(Codec::DagPb, Hash::Sha2_256, bytes.clone()) else { return };
-    let Ok(shard) = Shard::decode(block.cid(), &bytes) else { return };
+    let bytes = if input.byte() & 1 == 0 {
+        Bytes::copy_from_slice(input.0)
+    } else {
+        shard(&mut input)
+    };
+    let Ok(block) = Block::new(Codec::DagPb, Hash::Sha2_256, bytes.clone()) else {
+        return;
+    };
+    let Ok(shard) = Shard::decode(block.cid(), &bytes) else {
+        return;
+    };
     assert!(shard.slots.len() <= shard.fanout());
-    let (again, _) = shard.encode(&ImportParams::v1_2025()).expect("what was read can be written");
-    assert_eq!(Shard::decode(again.block.cid(), again.block.data()).expect("what was written is read"), shard);
+    let (again, _) = shard
+        .encode(&ImportParams::v1_2025())
+        .expect("what was read can be written");
+    assert_eq!(
+        Shard::decode(again.block.cid(), again.block.data()).expect("what was written is read"),
+        shard
+    );
     if shard.check_places(block.cid(), &[]).is_err() {
         return;
     }
@@ -100,13 +134,24 @@ fn shard(input: &mut Input<'_>) -> Bytes {
         let slot = usize::from(input.short());
         let mut name = format!("{slot:0digits$X}").into_bytes();
         name.extend_from_slice(input.counted());
-        links.push(PbLink { cid: leaf(b"leaf"), name, tsize: 1 });
+        links.push(PbLink {
+            cid: leaf(b"leaf"),
+            name,
+            tsize: 1,
+        });
     }
-    PbNode { links, data: Some(message.encode().into()) }.encode().into()
+    PbNode {
+        links,
+        data: Some(message.encode().into()),
+    }
+    .encode()
+    .into()
 }
 
 fn leaf(data: &[u8]) -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, data.to_vec()).expect("it is small").cid()
+    *Block::new(Codec::Raw, Hash::Sha2_256, data.to_vec())
+        .expect("it is small")
+        .cid()
 }
 
 /// A file of a few blocks with links and sizes from the input, possibly wrong: the reader terminates, and returns the
@@ -114,7 +159,11 @@ fn leaf(data: &[u8]) -> Cid {
 pub fn file(data: &[u8]) {
     const MOST_BYTES: usize = 64 * 1024;
     let mut input = Input(data);
-    let (from, to, window) = (u64::from(input.short()), u64::from(input.short()), u64::from(input.short()));
+    let (from, to, window) = (
+        u64::from(input.short()),
+        u64::from(input.short()),
+        u64::from(input.short()),
+    );
     let mut blocks: Vec<(Cid, Bytes)> = Vec::new();
     // The content of each block as a file, if its sizes are right and it is not too long.
     let mut files: Vec<Option<Vec<u8>>> = Vec::new();
@@ -124,38 +173,56 @@ pub fn file(data: &[u8]) {
         let (codec, bytes, honest) = if kind & 3 == 0 {
             (Codec::Raw, Bytes::copy_from_slice(own), Some(own.to_vec()))
         } else {
-            let mut message = UnixFs::new(if kind & 4 == 0 { DataType::File } else { DataType::Raw });
+            let mut message = UnixFs::new(if kind & 4 == 0 {
+                DataType::File
+            } else {
+                DataType::Raw
+            });
             let mut honest = Some(own.to_vec());
             message.data = (!own.is_empty()).then(|| Bytes::copy_from_slice(own));
             let mut size = own.len() as u64;
             let mut links = Vec::new();
             for _ in 0..input.byte() % 32 {
-                let Some(at) = usize::from(input.byte()).checked_rem(blocks.len()) else { break };
+                let Some(at) = usize::from(input.byte()).checked_rem(blocks.len()) else {
+                    break;
+                };
                 let (cid, lie) = (blocks[at].0, kind & 8 != 0);
                 let said = match &files[at] {
                     Some(file) if !lie => file.len() as u64,
                     _ => u64::from(input.short()) << (input.byte() % 48),
                 };
-                honest = honest.zip(files[at].as_ref()).filter(|(_, child)| child.len() as u64 == said).map(
-                    |(mut bytes, child)| {
+                honest = honest
+                    .zip(files[at].as_ref())
+                    .filter(|(_, child)| child.len() as u64 == said)
+                    .map(|(mut bytes, child)| {
                         bytes.extend_from_slice(child);
                         bytes
-                    },
-                );
+                    });
                 honest = honest.filter(|bytes| bytes.len() <= MOST_BYTES);
                 size = size.saturating_add(said);
                 message.blocksizes.push(said);
-                links.push(PbLink { cid, name: Vec::new(), tsize: said });
+                links.push(PbLink {
+                    cid,
+                    name: Vec::new(),
+                    tsize: said,
+                });
             }
             message.filesize = Some(size);
-            let node = PbNode { links, data: Some(message.encode().into()) };
+            let node = PbNode {
+                links,
+                data: Some(message.encode().into()),
+            };
             (Codec::DagPb, node.encode().into(), honest)
         };
-        let Ok(block) = Block::new(codec, Hash::Sha2_256, bytes) else { return };
+        let Ok(block) = Block::new(codec, Hash::Sha2_256, bytes) else {
+            return;
+        };
         blocks.push((*block.cid(), block.data().clone()));
         files.push(honest);
     }
-    let (Some((root, _)), Some(file)) = (blocks.last(), files.last()) else { return };
+    let (Some((root, _)), Some(file)) = (blocks.last(), files.last()) else {
+        return;
+    };
     let stored: HashMap<Cid, Bytes> = blocks.iter().cloned().collect();
     let mut reader = FileReader::with_range(*root, from..if to == 0 { u64::MAX } else { to });
     reader.set_window(window);
@@ -172,26 +239,45 @@ pub fn file(data: &[u8]) {
         }
         let needs = reader.needs();
         assert!(!needs.is_empty(), "it waits for nothing");
-        if let Some(error) = needs.iter().find_map(|cid| reader.feed(cid, &stored[cid]).err()) {
+        if let Some(error) = needs
+            .iter()
+            .find_map(|cid| reader.feed(cid, &stored[cid]).err())
+        {
             break Err(error);
         }
     };
     let Some(file) = file else { return };
     read.expect("an honest file is read");
-    let end = if to == 0 { file.len() } else { file.len().min(to as usize) };
-    assert_eq!(out, file.get((from as usize).min(end)..end).unwrap_or_default());
+    let end = if to == 0 {
+        file.len()
+    } else {
+        file.len().min(to as usize)
+    };
+    assert_eq!(
+        out,
+        file.get((from as usize).min(end)..end).unwrap_or_default()
+    );
 }
 
 /// A JWS or JWE that is read can be written again, and keeps its link.
 pub fn dag_jose(data: &[u8]) {
-    let Ok(value) = codec::decode(codec::DAG_JOSE, data) else { return };
+    let Ok(value) = codec::decode(codec::DAG_JOSE, data) else {
+        return;
+    };
     let block = codec::encode(codec::DAG_JOSE, &value).expect("what was read can be written");
-    assert_eq!(codec::decode(codec::DAG_JOSE, &block).expect("and read again").step("link"), value.step("link"));
+    assert_eq!(
+        codec::decode(codec::DAG_JOSE, &block)
+            .expect("and read again")
+            .step("link"),
+        value.step("link")
+    );
 }
 
 /// Values survive a round trip in their only canonical form, and one through the other codecs.
 fn value(codec: Codec, data: &[u8]) {
-    let Ok(value) = codec::decode(codec, data) else { return };
+    let Ok(value) = codec::decode(codec, data) else {
+        return;
+    };
     for by in [Codec::DagCbor, Codec::DagJson, Codec::Cbor, Codec::Json] {
         let text = matches!(by, Codec::DagJson | Codec::Json);
         if text && wide(&value) {
@@ -203,7 +289,10 @@ fn value(codec: Codec, data: &[u8]) {
             _ => continue,
         };
         let again = codec::decode(by, &bytes).expect("what was written is read");
-        assert!(same(&plain(again.clone()), &plain(value.clone()), text), "by {by:?}: {again:?} for {value:?}");
+        assert!(
+            same(&plain(again.clone()), &plain(value.clone()), text),
+            "by {by:?}: {again:?} for {value:?}"
+        );
         if !text {
             assert_eq!(codec::encode(by, &again).expect("again"), bytes);
         }
@@ -226,7 +315,10 @@ fn plain(value: Ipld) -> Ipld {
     match value {
         Ipld::List(items) => Ipld::List(items.into_iter().map(plain).collect()),
         Ipld::Map(entries) => {
-            let mut entries: Vec<_> = entries.into_iter().map(|(key, item)| (key, plain(item))).collect();
+            let mut entries: Vec<_> = entries
+                .into_iter()
+                .map(|(key, item)| (key, plain(item)))
+                .collect();
             entries.sort_by(|a, b| a.0.cmp(&b.0));
             Ipld::Map(entries)
         }
@@ -239,10 +331,13 @@ fn plain(value: Ipld) -> Ipld {
 fn same(again: &Ipld, value: &Ipld, text: bool) -> bool {
     match (again, value) {
         (Ipld::Int(n), Ipld::Float(float)) if text && float.fract() == 0.0 => *n as f64 == *float,
-        (Ipld::List(a), Ipld::List(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b, text)),
+        (Ipld::List(a), Ipld::List(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b, text))
+        }
         (Ipld::Map(a), Ipld::Map(b)) => {
             let mut pairs = a.iter().zip(b);
-            a.len() == b.len() && pairs.all(|((key, a), (other, b))| key == other && same(a, b, text))
+            a.len() == b.len()
+                && pairs.all(|((key, a), (other, b))| key == other && same(a, b, text))
         }
         _ => again == value,
     }
@@ -252,8 +347,15 @@ fn same(again: &Ipld, value: &Ipld, text: bool) -> bool {
 pub fn dag_cbor(data: &[u8]) {
     value(Codec::DagCbor, data);
     let links = super::cbor::link_cids(data);
-    let Ok(value) = codec::decode(Codec::DagCbor, data) else { return };
-    assert_eq!(codec::encode(Codec::DagCbor, &value).expect("it was read").len(), data.len());
+    let Ok(value) = codec::decode(Codec::DagCbor, data) else {
+        return;
+    };
+    assert_eq!(
+        codec::encode(Codec::DagCbor, &value)
+            .expect("it was read")
+            .len(),
+        data.len()
+    );
     let mut expected = Vec::new();
     codec::collect(&value, &mut expected);
     assert_eq!(links.expect("a value's links are found"), expected);
@@ -281,21 +383,42 @@ pub fn cid(data: &[u8]) {
         assert_eq!(cid::parse(&cid.to_string()), Ok(cid));
     }
     let text = String::from_utf8_lossy(data);
-    let (text, format) = text.split_once('\n').unwrap_or((&text, "%s %b %B %v %c %h %m %M %d %D %S %P"));
+    let (text, format) = text
+        .split_once('\n')
+        .unwrap_or((&text, "%s %b %B %v %c %h %m %M %d %D %S %P"));
     if let Ok(cid) = cid::parse(text) {
         assert_eq!(cid::parse(&cid.to_string()), Ok(cid));
     }
     let Ok(cid) = cids::parse(text) else { return };
     let parts = cids::inspect(text).expect("a valid CID can be inspected");
-    assert_eq!(cids::parse(&parts.v1).expect("its version 1 is one").hash(), cid.hash());
-    assert_eq!(cids::parse(&CidText::like(text).of(&cid)).expect("it is written as it came").hash(), cid.hash());
+    assert_eq!(
+        cids::parse(&parts.v1).expect("its version 1 is one").hash(),
+        cid.hash()
+    );
+    assert_eq!(
+        cids::parse(&CidText::like(text).of(&cid))
+            .expect("it is written as it came")
+            .hash(),
+        cid.hash()
+    );
     // Format strings may be invalid; their output is not checked.
     let _ = Rewrite::default().apply(text, format);
 }
 
 /// Paths survive a round trip and never contain "..".
 pub fn path(data: &[u8]) {
-    let Ok(path) = DagPath::parse(&String::from_utf8_lossy(data)) else { return };
-    assert!(path.segments.iter().all(|name| !name.is_empty() && name != "." && name != ".." && !name.contains('\0')));
-    assert_eq!(path.to_string().parse::<DagPath>().expect("what was written is read"), path);
+    let Ok(path) = DagPath::parse(&String::from_utf8_lossy(data)) else {
+        return;
+    };
+    assert!(
+        path.segments
+            .iter()
+            .all(|name| !name.is_empty() && name != "." && name != ".." && !name.contains('\0'))
+    );
+    assert_eq!(
+        path.to_string()
+            .parse::<DagPath>()
+            .expect("what was written is read"),
+        path
+    );
 }

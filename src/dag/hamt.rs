@@ -37,7 +37,9 @@ pub fn slot_at(hash: u64, fanout: usize, level: usize) -> Option<usize> {
 
 /// Hex digits of the slot number in front of a link's name, in shards of this width.
 pub fn slot_digits(fanout: usize) -> usize {
-    (fanout - 1).checked_ilog(16).map_or(1, |log| log as usize + 1)
+    (fanout - 1)
+        .checked_ilog(16)
+        .map_or(1, |log| log as usize + 1)
 }
 
 /// Collects a sharded directory's entries in any order.
@@ -69,7 +71,10 @@ impl HamtBuilder {
     pub fn add(&mut self, name: impl Into<Vec<u8>>, cid: Cid, tsize: u64) -> Result<(), DagError> {
         let name = name.into();
         check_entry(&name)?;
-        self.entries.push(HashedEntry { hash: hash_name(&name), entry: DirEntry { name, cid, tsize } });
+        self.entries.push(HashedEntry {
+            hash: hash_name(&name),
+            entry: DirEntry { name, cid, tsize },
+        });
         Ok(())
     }
 
@@ -81,9 +86,17 @@ impl HamtBuilder {
         out: &mut dyn FnMut(LinkedBlock) -> Result<(), DagError>,
     ) -> Result<(Cid, u64), DagError> {
         params.validate()?;
-        self.entries.sort_by(|a, b| (a.hash, &a.entry.name).cmp(&(b.hash, &b.entry.name)));
-        if let Some(pair) = self.entries.windows(2).find(|pair| pair[0].entry.name == pair[1].entry.name) {
-            return Err(DagError::BadName { name: printable(&pair[0].entry.name), reason: "two entries have it" });
+        self.entries
+            .sort_by(|a, b| (a.hash, &a.entry.name).cmp(&(b.hash, &b.entry.name)));
+        if let Some(pair) = self
+            .entries
+            .windows(2)
+            .find(|pair| pair[0].entry.name == pair[1].entry.name)
+        {
+            return Err(DagError::BadName {
+                name: printable(&pair[0].entry.name),
+                reason: "two entries have it",
+            });
         }
         shard(params, &self.entries, 0, &self.attributes, out)
     }
@@ -99,10 +112,21 @@ fn shard(
 ) -> Result<(Cid, u64), DagError> {
     let fanout = params.hamt_fanout;
     let mut out_shard = Shard::empty(fanout, *attributes);
-    for group in entries.chunk_by(|a, b| slot_at(a.hash, fanout, level) == slot_at(b.hash, fanout, level)) {
-        let Some(slot) = group.first().and_then(|placed| slot_at(placed.hash, fanout, level)) else {
-            let name = group.first().map(|placed| printable(&placed.entry.name)).unwrap_or_default();
-            return Err(DagError::BadName { name, reason: "its hash is the same as another name's" });
+    for group in
+        entries.chunk_by(|a, b| slot_at(a.hash, fanout, level) == slot_at(b.hash, fanout, level))
+    {
+        let Some(slot) = group
+            .first()
+            .and_then(|placed| slot_at(placed.hash, fanout, level))
+        else {
+            let name = group
+                .first()
+                .map(|placed| printable(&placed.entry.name))
+                .unwrap_or_default();
+            return Err(DagError::BadName {
+                name,
+                reason: "its hash is the same as another name's",
+            });
         };
         let content = match group {
             [HashedEntry { entry, .. }] => Slot::Entry(entry.clone()),
@@ -127,8 +151,13 @@ pub(super) fn shard_of(
     level: usize,
     out: &mut dyn FnMut(LinkedBlock) -> Result<(), DagError>,
 ) -> Result<(Cid, u64), DagError> {
-    let mut placed: Vec<HashedEntry> =
-        entries.into_iter().map(|entry| HashedEntry { hash: hash_name(&entry.name), entry }).collect();
+    let mut placed: Vec<HashedEntry> = entries
+        .into_iter()
+        .map(|entry| HashedEntry {
+            hash: hash_name(&entry.name),
+            entry,
+        })
+        .collect();
     placed.sort_by_key(|placed| placed.hash);
     shard(params, &placed, level, &Attributes::default(), out)
 }
@@ -163,7 +192,12 @@ pub struct Shard {
 
 impl Shard {
     pub(super) fn empty(fanout: usize, attributes: Attributes) -> Self {
-        Shard { slots: Vec::new(), attributes, numbers: Vec::new(), fanout }
+        Shard {
+            slots: Vec::new(),
+            attributes,
+            numbers: Vec::new(),
+            fanout,
+        }
     }
 
     /// Its number of slots, empty ones included.
@@ -173,7 +207,10 @@ impl Shard {
 
     /// The content of a slot.
     pub fn get(&self, slot: usize) -> Option<&Slot> {
-        self.numbers.binary_search(&slot).ok().and_then(|at| self.slots.get(at))
+        self.numbers
+            .binary_search(&slot)
+            .ok()
+            .and_then(|at| self.slots.get(at))
     }
 
     /// Sets the content of a slot, or empties it.
@@ -235,11 +272,18 @@ impl Shard {
         }
         let mut message = UnixFs::with_attributes(DataType::HamtShard, &self.attributes);
         // Leading zero bytes are left out.
-        let first = field.iter().position(|byte| *byte != 0).unwrap_or(field.len());
+        let first = field
+            .iter()
+            .position(|byte| *byte != 0)
+            .unwrap_or(field.len());
         message.data = Some(Bytes::copy_from_slice(&field[first..]));
         message.hash_type = Some(MURMUR3_X64_64);
         message.fanout = Some(self.fanout as u64);
-        PbNode { links, data: Some(message.encode().into()) }.into_block(params)
+        PbNode {
+            links,
+            data: Some(message.encode().into()),
+        }
+        .into_block(params)
     }
 
     /// Reads a shard. Errors when its width, bit field and links contradict each other, and on names that could lead
@@ -247,14 +291,22 @@ impl Shard {
     pub fn decode(cid: &Cid, bytes: &Bytes) -> Result<Self, DagError> {
         let node = PbNode::decode_shared(bytes)?;
         let bad = |why: String| DagError::malformed("unixfs shard", format!("{cid}: {why}"));
-        let data = node.data.as_ref().ok_or_else(|| bad("it has no unixfs data".into()))?;
+        let data = node
+            .data
+            .as_ref()
+            .ok_or_else(|| bad("it has no unixfs data".into()))?;
         let message = UnixFs::decode(data)?;
         if message.kind != DataType::HamtShard {
-            return Err(DagError::NotADirectory { cid: Box::new(*cid), found: message.kind.as_str() });
+            return Err(DagError::NotADirectory {
+                cid: Box::new(*cid),
+                found: message.kind.as_str(),
+            });
         }
         let fanout = message.fanout.unwrap_or(0);
         if !(8..=MAX_FANOUT).contains(&fanout) || !fanout.is_power_of_two() {
-            return Err(bad(format!("a width of {fanout}; powers of two from 8 to {MAX_FANOUT} are read")));
+            return Err(bad(format!(
+                "a width of {fanout}; powers of two from 8 to {MAX_FANOUT} are read"
+            )));
         }
         if message.hash_type.is_some_and(|hash| hash != MURMUR3_X64_64) {
             return Err(bad(format!(
@@ -277,27 +329,52 @@ impl Shard {
         let mut slots = Vec::with_capacity(node.links.len());
         let mut numbers: Vec<usize> = Vec::with_capacity(node.links.len());
         for link in node.links {
-            let (number, name) =
-                link.name.split_at_checked(digits).ok_or_else(|| bad("a link without a slot".into()))?;
+            let (number, name) = link
+                .name
+                .split_at_checked(digits)
+                .ok_or_else(|| bad("a link without a slot".into()))?;
             let slot = std::str::from_utf8(number)
                 .ok()
                 .filter(|n| !n.bytes().any(|b| b.is_ascii_lowercase() || b == b'+'))
                 .and_then(|n| usize::from_str_radix(n, 16).ok())
                 .filter(|slot| *slot < fanout && numbers.last().is_none_or(|last| last < slot))
-                .ok_or_else(|| bad(format!("slot '{}' out of order or range", printable(number))))?;
-            let byte = field.len().checked_sub(1 + slot / 8).and_then(|at| field.get(at)).copied().unwrap_or(0);
+                .ok_or_else(|| {
+                    bad(format!(
+                        "slot '{}' out of order or range",
+                        printable(number)
+                    ))
+                })?;
+            let byte = field
+                .len()
+                .checked_sub(1 + slot / 8)
+                .and_then(|at| field.get(at))
+                .copied()
+                .unwrap_or(0);
             if byte >> (slot % 8) & 1 == 0 {
                 return Err(bad(format!("slot {slot} is not in the bit field")));
             }
             numbers.push(slot);
             if name.is_empty() {
-                slots.push(Slot::Shard { slot, cid: link.cid, tsize: link.tsize });
+                slots.push(Slot::Shard {
+                    slot,
+                    cid: link.cid,
+                    tsize: link.tsize,
+                });
             } else {
                 check_entry(name)?;
-                slots.push(Slot::Entry(DirEntry { name: name.to_vec(), cid: link.cid, tsize: link.tsize }));
+                slots.push(Slot::Entry(DirEntry {
+                    name: name.to_vec(),
+                    cid: link.cid,
+                    tsize: link.tsize,
+                }));
             }
         }
-        Ok(Shard { slots, attributes, numbers, fanout })
+        Ok(Shard {
+            slots,
+            attributes,
+            numbers,
+            fanout,
+        })
     }
 
     /// Looks up `name` in this shard, which is `level` levels below the root: its entry, or the child shard to read
@@ -318,11 +395,23 @@ impl Shard {
 
 /// Looks up a name in a directory's root node, or in a shard `level` levels below it: `Continue` with the next shard,
 /// or `Break` with the entry's CID.
-pub fn look(cid: &Cid, bytes: &Bytes, name: &[u8], level: usize) -> Result<ControlFlow<Option<Cid>, Cid>, DagError> {
+pub fn look(
+    cid: &Cid,
+    bytes: &Bytes,
+    name: &[u8],
+    level: usize,
+) -> Result<ControlFlow<Option<Cid>, Cid>, DagError> {
     if level == 0 {
         match entries(cid, bytes) {
             Err(DagError::Sharded { .. }) => {}
-            list => return Ok(Break(list?.into_iter().find(|entry| entry.name == name).map(|entry| entry.cid))),
+            list => {
+                return Ok(Break(
+                    list?
+                        .into_iter()
+                        .find(|entry| entry.name == name)
+                        .map(|entry| entry.cid),
+                ));
+            }
         }
     }
     Ok(match Shard::decode(cid, bytes)?.find(name, level) {
@@ -363,7 +452,10 @@ mod tests {
         (0..count)
             .map(|n| {
                 let len = if n + 1 == count { last } else { length };
-                stream[n * length..n * length + len].iter().map(letter).collect()
+                stream[n * length..n * length + len]
+                    .iter()
+                    .map(letter)
+                    .collect()
             })
             .collect()
     }
@@ -388,10 +480,16 @@ mod tests {
     fn ipip_499_sharded_directories() {
         let v0 = names("hamt-unixfs-v0-2015", 4033, 31, 31);
         let (cid, _) = build(&ImportParams::default(), &v0);
-        assert_eq!(cid.to_string(), "QmeMiJzmhpJAUgynAcxTQYek5PPKgdv3qEvFsdV3XpVnvP");
+        assert_eq!(
+            cid.to_string(),
+            "QmeMiJzmhpJAUgynAcxTQYek5PPKgdv3qEvFsdV3XpVnvP"
+        );
         let v1 = names("hamt-unixfs-v1-2025", 4766, 11, 22);
         let (cid, _) = build(&ImportParams::v1_2025(), &v1);
-        assert_eq!(cid.to_string(), "bafybeiegvuterwurhdtkikfhbxcldohmxp566vpjdofhzmnhv6o4freidu");
+        assert_eq!(
+            cid.to_string(),
+            "bafybeiegvuterwurhdtkikfhbxcldohmxp566vpjdofhzmnhv6o4freidu"
+        );
     }
 
     #[test]

@@ -60,7 +60,10 @@ pub fn with_links(block: Block, links: Option<Vec<Cid>>) -> Result<LinkedBlock, 
         Some(links) => Ok(LinkedBlock { block, links }),
         None => {
             let raw = Cid::new_v1(Codec::Raw.code(), *block.cid().hash());
-            Ok(LinkedBlock { block: Block::verify(raw, block.into_data())?, links: Vec::new() })
+            Ok(LinkedBlock {
+                block: Block::verify(raw, block.into_data())?,
+                links: Vec::new(),
+            })
         }
     }
 }
@@ -68,7 +71,14 @@ pub fn with_links(block: Block, links: Option<Vec<Cid>>) -> Result<LinkedBlock, 
 /// Parses a CID without trailing bytes.
 fn exact_cid(codec: &'static str, bytes: &[u8]) -> Result<Cid, DagError> {
     let mut rest = bytes;
-    let cid =
-        crate::base::cid::read(&mut rest).map_err(|e| DagError::malformed(codec, format!("a link's CID: {e}")))?;
-    if rest.is_empty() { Ok(cid) } else { Err(DagError::malformed(codec, "trailing bytes behind a link's CID")) }
+    let cid = crate::base::cid::read(&mut rest)
+        .map_err(|e| DagError::malformed(codec, format!("a link's CID: {e}")))?;
+    if rest.is_empty() {
+        Ok(cid)
+    } else {
+        Err(DagError::malformed(
+            codec,
+            "trailing bytes behind a link's CID",
+        ))
+    }
 }

@@ -41,10 +41,17 @@ impl Chunking {
     /// Parses Kubo's notation: `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, `buzhash`; an empty text or
     /// `default` is the default size.
     pub fn parse(text: &str) -> Result<Self, DagError> {
-        let bad = |reason: &str| DagError::BadParams { reason: format!("chunker '{text}': {reason}") };
+        let bad = |reason: &str| DagError::BadParams {
+            reason: format!("chunker '{text}': {reason}"),
+        };
         let number = |part: &str, label: &str| -> Result<usize, DagError> {
-            let digits = part.strip_prefix(label).and_then(|rest| rest.strip_prefix(':')).unwrap_or(part);
-            digits.parse().map_err(|_| bad(&format!("'{part}' is not a number of bytes")))
+            let digits = part
+                .strip_prefix(label)
+                .and_then(|rest| rest.strip_prefix(':'))
+                .unwrap_or(part);
+            digits
+                .parse()
+                .map_err(|_| bad(&format!("'{part}' is not a number of bytes")))
         };
         let parts: Vec<&str> = text.split('-').collect();
         let chunking = match parts.as_slice() {
@@ -53,9 +60,11 @@ impl Chunking {
             ["buzhash", ..] => Chunking::Buzhash,
             ["rabin"] => Chunking::rabin(DEFAULT_CHUNK_BYTES),
             ["rabin", avg] => Chunking::rabin(number(avg, "avg")?.min(MAX_CHUNK_BYTES + 1)),
-            ["rabin", min, avg, max] => {
-                Chunking::Rabin { min: number(min, "min")?, avg: number(avg, "avg")?, max: number(max, "max")? }
-            }
+            ["rabin", min, avg, max] => Chunking::Rabin {
+                min: number(min, "min")?,
+                avg: number(avg, "avg")?,
+                max: number(max, "max")?,
+            },
             _ => return Err(bad("use size-BYTES, rabin-MIN-AVG-MAX or buzhash")),
         };
         chunking.validate()?;
@@ -64,7 +73,11 @@ impl Chunking {
 
     /// The Rabin chunker with Kubo's bounds for this average.
     pub fn rabin(avg: usize) -> Self {
-        Chunking::Rabin { min: avg / 3, avg, max: avg + avg / 2 }
+        Chunking::Rabin {
+            min: avg / 3,
+            avg,
+            max: avg + avg / 2,
+        }
     }
 
     /// The longest possible chunk, in bytes.
@@ -79,12 +92,15 @@ impl Chunking {
     fn validate(&self) -> Result<(), DagError> {
         let bad = |reason: String| Err(DagError::BadParams { reason });
         if !(1..=MAX_CHUNK_BYTES).contains(&self.max_bytes()) {
-            return bad(format!("chunks of {} bytes; use 1 to {MAX_CHUNK_BYTES}", self.max_bytes()));
+            return bad(format!(
+                "chunks of {} bytes; use 1 to {MAX_CHUNK_BYTES}",
+                self.max_bytes()
+            ));
         }
         match *self {
-            Chunking::Rabin { min, .. } if min < MIN_RABIN_BYTES => {
-                bad(format!("rabin chunks of at least {min} bytes; use {MIN_RABIN_BYTES} or more"))
-            }
+            Chunking::Rabin { min, .. } if min < MIN_RABIN_BYTES => bad(format!(
+                "rabin chunks of at least {min} bytes; use {MIN_RABIN_BYTES} or more"
+            )),
             Chunking::Rabin { min, avg, max } if min >= avg || avg >= max => {
                 bad(format!("rabin-{min}-{avg}-{max}; use MIN < AVG < MAX"))
             }
@@ -190,7 +206,9 @@ impl ImportParams {
             "unixfs-v0-2015" | "legacy-cid-v0" => Ok(ImportParams::default()),
             "unixfs-v1-2025" => Ok(ImportParams::v1_2025()),
             other => Err(DagError::BadParams {
-                reason: format!("profile '{other}' is not known; use unixfs-v0-2015 or unixfs-v1-2025"),
+                reason: format!(
+                    "profile '{other}' is not known; use unixfs-v0-2015 or unixfs-v1-2025"
+                ),
             }),
         }
     }
@@ -200,7 +218,10 @@ impl ImportParams {
         let bad = |reason: String| Err(DagError::BadParams { reason });
         self.chunker.validate()?;
         if !(2..=MAX_LINKS).contains(&self.max_file_links) {
-            return bad(format!("{} links in a file's node; use 2 to {MAX_LINKS}", self.max_file_links));
+            return bad(format!(
+                "{} links in a file's node; use 2 to {MAX_LINKS}",
+                self.max_file_links
+            ));
         }
         if self.cid_version > 1 {
             return bad(format!("CID version {}; use 0 or 1", self.cid_version));
@@ -209,10 +230,15 @@ impl ImportParams {
             return bad("CID version 0 has only sha2-256; use CID version 1".into());
         }
         if let Some(limit) = self.inline.filter(|limit| *limit > MAX_IDENTITY_BYTES) {
-            return bad(format!("blocks of {limit} bytes inline; use at most {MAX_IDENTITY_BYTES}"));
+            return bad(format!(
+                "blocks of {limit} bytes inline; use at most {MAX_IDENTITY_BYTES}"
+            ));
         }
         if !(8..=1024).contains(&self.hamt_fanout) || !self.hamt_fanout.is_power_of_two() {
-            return bad(format!("shards with {} slots; use a power of two from 8 to 1024", self.hamt_fanout));
+            return bad(format!(
+                "shards with {} slots; use a power of two from 8 to 1024",
+                self.hamt_fanout
+            ));
         }
         Ok(())
     }
@@ -220,7 +246,11 @@ impl ImportParams {
     /// Builds a raw block.
     pub fn raw_block(&self, data: impl Into<bytes::Bytes>) -> Result<Block, DagError> {
         let data = data.into();
-        let hash = if self.inlines(data.len()) { Hash::Identity } else { self.hash };
+        let hash = if self.inlines(data.len()) {
+            Hash::Identity
+        } else {
+            self.hash
+        };
         Ok(Block::new(Codec::Raw, hash, data)?)
     }
 
@@ -228,7 +258,11 @@ impl ImportParams {
     pub fn pb_block(&self, data: Vec<u8>) -> Result<Block, DagError> {
         if data.len() > MAX_MADE_BLOCK_BYTES {
             let (count, limit) = (data.len() as u64, MAX_MADE_BLOCK_BYTES as u64);
-            return Err(DagError::TooLarge { what: "bytes in a node that other peers are to accept", count, limit });
+            return Err(DagError::TooLarge {
+                what: "bytes in a node that other peers are to accept",
+                count,
+                limit,
+            });
         }
         Ok(match self.cid_version {
             _ if self.inlines(data.len()) => Block::new(Codec::DagPb, Hash::Identity, data)?,
@@ -245,7 +279,9 @@ impl ImportParams {
     pub fn directory_bytes(&self, attributes: &Attributes) -> u64 {
         match self.size_estimation {
             SizeEstimation::Block => {
-                let data = UnixFs::with_attributes(DataType::Directory, attributes).encode().len() as u64;
+                let data = UnixFs::with_attributes(DataType::Directory, attributes)
+                    .encode()
+                    .len() as u64;
                 1 + varint_len(data) as u64 + data
             }
             SizeEstimation::Links | SizeEstimation::Disabled => 0,
@@ -284,10 +320,38 @@ mod tests {
             ("default", Chunking::Size(262_144)),
             ("size-1", Chunking::Size(1)),
             ("size-2096896", Chunking::Size(MAX_CHUNK_BYTES)),
-            ("rabin", Chunking::Rabin { min: 87_381, avg: 262_144, max: 393_216 }),
-            ("rabin-300", Chunking::Rabin { min: 100, avg: 300, max: 450 }),
-            ("rabin-16-32-64", Chunking::Rabin { min: 16, avg: 32, max: 64 }),
-            ("rabin-min:16-avg:32-max:64", Chunking::Rabin { min: 16, avg: 32, max: 64 }),
+            (
+                "rabin",
+                Chunking::Rabin {
+                    min: 87_381,
+                    avg: 262_144,
+                    max: 393_216,
+                },
+            ),
+            (
+                "rabin-300",
+                Chunking::Rabin {
+                    min: 100,
+                    avg: 300,
+                    max: 450,
+                },
+            ),
+            (
+                "rabin-16-32-64",
+                Chunking::Rabin {
+                    min: 16,
+                    avg: 32,
+                    max: 64,
+                },
+            ),
+            (
+                "rabin-min:16-avg:32-max:64",
+                Chunking::Rabin {
+                    min: 16,
+                    avg: 32,
+                    max: 64,
+                },
+            ),
             ("buzhash", Chunking::Buzhash),
         ] {
             assert_eq!(Chunking::parse(text).unwrap(), chunking, "{text}");
@@ -317,31 +381,76 @@ mod tests {
     fn parameters_have_bounds() {
         let base = ImportParams::default();
         for bad in [
-            ImportParams { chunker: Chunking::Size(0), ..base.clone() },
-            ImportParams { chunker: Chunking::Size(MAX_CHUNK_BYTES + 1), ..base.clone() },
-            ImportParams { max_file_links: 1, ..base.clone() },
-            ImportParams { cid_version: 2, ..base.clone() },
-            ImportParams { hash: Hash::Blake3, ..base.clone() },
-            ImportParams { inline: Some(129), ..base.clone() },
-            ImportParams { hamt_fanout: 4, ..base.clone() },
-            ImportParams { hamt_fanout: 100, ..base.clone() },
-            ImportParams { hamt_fanout: 2048, ..base.clone() },
+            ImportParams {
+                chunker: Chunking::Size(0),
+                ..base.clone()
+            },
+            ImportParams {
+                chunker: Chunking::Size(MAX_CHUNK_BYTES + 1),
+                ..base.clone()
+            },
+            ImportParams {
+                max_file_links: 1,
+                ..base.clone()
+            },
+            ImportParams {
+                cid_version: 2,
+                ..base.clone()
+            },
+            ImportParams {
+                hash: Hash::Blake3,
+                ..base.clone()
+            },
+            ImportParams {
+                inline: Some(129),
+                ..base.clone()
+            },
+            ImportParams {
+                hamt_fanout: 4,
+                ..base.clone()
+            },
+            ImportParams {
+                hamt_fanout: 100,
+                ..base.clone()
+            },
+            ImportParams {
+                hamt_fanout: 2048,
+                ..base.clone()
+            },
         ] {
             assert!(bad.validate().is_err(), "{bad:?}");
         }
-        ImportParams { chunker: Chunking::Size(MAX_CHUNK_BYTES), hamt_fanout: 1024, ..base }.validate().unwrap();
+        ImportParams {
+            chunker: Chunking::Size(MAX_CHUNK_BYTES),
+            hamt_fanout: 1024,
+            ..base
+        }
+        .validate()
+        .unwrap();
         ImportParams::v1_2025().validate().unwrap();
     }
 
     #[test]
     fn the_estimate_by_block_is_the_blocks_size() {
         use crate::dag::{dir::DirBuilder, file};
-        let params = ImportParams { size_estimation: SizeEstimation::Block, ..ImportParams::v1_2025() };
-        let cid = file::leaf(&params, bytes::Bytes::from_static(b"x")).unwrap().1.cid;
+        let params = ImportParams {
+            size_estimation: SizeEstimation::Block,
+            ..ImportParams::v1_2025()
+        };
+        let cid = file::leaf(&params, bytes::Bytes::from_static(b"x"))
+            .unwrap()
+            .1
+            .cid;
         for attributes in [
             Attributes::default(),
-            Attributes { mode: Some(0o755), mtime: Some((-1, 5)) },
-            Attributes { mode: None, mtime: Some((1 << 40, 0)) },
+            Attributes {
+                mode: Some(0o755),
+                mtime: Some((-1, 5)),
+            },
+            Attributes {
+                mode: None,
+                mtime: Some((1 << 40, 0)),
+            },
         ] {
             let mut dir = DirBuilder::new().with_attributes(attributes);
             let mut bytes = params.directory_bytes(&attributes);
@@ -350,7 +459,10 @@ mod tests {
                 bytes += params.entry_bytes(&name, &cid, tsize);
                 dir.add(name, cid, tsize).unwrap();
             }
-            assert_eq!(bytes, dir.build(&params).unwrap().0.block.data().len() as u64);
+            assert_eq!(
+                bytes,
+                dir.build(&params).unwrap().0.block.data().len() as u64
+            );
         }
     }
 }

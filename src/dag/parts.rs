@@ -58,9 +58,16 @@ pub fn block_roots(node: &Cid) -> [Cid; BLOCK_PARTS] {
 /// The links of a block with their declared sizes, or 0.
 pub fn sized_links(node: &Cid, block: &Bytes) -> Result<Vec<(Cid, u64)>, DagError> {
     if Codec::from(node.codec()) == Codec::DagPb {
-        return Ok(PbNode::decode_shared(block)?.links.into_iter().map(|link| (link.cid, link.tsize)).collect());
+        return Ok(PbNode::decode_shared(block)?
+            .links
+            .into_iter()
+            .map(|link| (link.cid, link.tsize))
+            .collect());
     }
-    Ok(super::links(node, block)?.into_iter().map(|link| (link, 0)).collect())
+    Ok(super::links(node, block)?
+        .into_iter()
+        .map(|link| (link, 0))
+        .collect())
 }
 
 /// The parts of a node that is larger than `part_bytes`. Together they have every block of its DAG.
@@ -76,13 +83,27 @@ pub fn cut(node: &Cid, links: &[(Cid, u64)], part_bytes: u64) -> Vec<Part> {
         lengths = run_lengths(&weighted, bound);
     }
 
-    let mut parts = Vec::from(block_roots(node).map(|root| Part { root, first: 0, count: 0, bytes: 0 }));
+    let mut parts = Vec::from(block_roots(node).map(|root| Part {
+        root,
+        first: 0,
+        count: 0,
+        bytes: 0,
+    }));
 
     let mut first = 0;
     for count in lengths {
         let run = &links[first..first + count];
-        let root = if let [(only, _)] = run { *only } else { *encode(run).cid() };
-        parts.push(Part { root, first: first as u32, count: count as u32, bytes: total(run) });
+        let root = if let [(only, _)] = run {
+            *only
+        } else {
+            *encode(run).cid()
+        };
+        parts.push(Part {
+            root,
+            first: first as u32,
+            count: count as u32,
+            bytes: total(run),
+        });
         first += count;
     }
     parts
@@ -99,13 +120,19 @@ pub fn manifest(node: &Cid, links: &[(Cid, u64)], part: &Part) -> Option<Block> 
 }
 
 fn total(links: &[(Cid, u64)]) -> u64 {
-    links.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
+    links
+        .iter()
+        .map(|(_, bytes)| *bytes)
+        .fold(0, u64::saturating_add)
 }
 
 /// The links with the sizes by which they are cut.
 fn with_weights(links: &[(Cid, u64)], bound: u64) -> Vec<(Cid, u64)> {
     if total(links) > bound {
-        return links.iter().map(|(cid, bytes)| (*cid, MAX_WEIGHT.min(*bytes))).collect();
+        return links
+            .iter()
+            .map(|(cid, bytes)| (*cid, MAX_WEIGHT.min(*bytes)))
+            .collect();
     }
 
     let each = (ASSUMED_PARTS * bound).div_ceil(links.len().max(1) as u64);
@@ -121,7 +148,9 @@ fn run_lengths(links: &[(Cid, u64)], bound: u64) -> Vec<usize> {
 
     for (cid, weight) in links {
         match lengths.last_mut() {
-            Some(length) if is_open && *length < MAX_RUN_LINKS && bytes.saturating_add(*weight) <= bound => {
+            Some(length)
+                if is_open && *length < MAX_RUN_LINKS && bytes.saturating_add(*weight) <= bound =>
+            {
                 *length += 1;
                 bytes = bytes.saturating_add(*weight);
             }
@@ -138,9 +167,20 @@ fn run_lengths(links: &[(Cid, u64)], bound: u64) -> Vec<usize> {
 }
 
 fn encode(run: &[(Cid, u64)]) -> Block {
-    let links = run.iter().map(|(cid, bytes)| PbLink { cid: *cid, name: Vec::new(), tsize: *bytes }).collect();
-    let node = PbNode { links, data: Some(Bytes::from_static(MANIFEST_DATA)) };
-    Block::new(Codec::DagPb, Hash::Sha3(SHA3_256), node.encode()).expect("the links of a run fit into a block")
+    let links = run
+        .iter()
+        .map(|(cid, bytes)| PbLink {
+            cid: *cid,
+            name: Vec::new(),
+            tsize: *bytes,
+        })
+        .collect();
+    let node = PbNode {
+        links,
+        data: Some(Bytes::from_static(MANIFEST_DATA)),
+    };
+    Block::new(Codec::DagPb, Hash::Sha3(SHA3_256), node.encode())
+        .expect("the links of a run fit into a block")
 }
 
 #[cfg(test)]
@@ -156,7 +196,11 @@ mod tests {
     }
 
     fn links(sizes: impl IntoIterator<Item = u64>) -> Vec<(Cid, u64)> {
-        sizes.into_iter().enumerate().map(|(number, size)| (cid(number + 1), size)).collect()
+        sizes
+            .into_iter()
+            .enumerate()
+            .map(|(number, size)| (cid(number + 1), size))
+            .collect()
     }
 
     fn sizes() -> impl Strategy<Value = Vec<u64>> {
@@ -191,14 +235,20 @@ mod tests {
     #[test]
     fn an_inserted_link_changes_few_parts() {
         let before = links([BOUND / 40; 1_000]);
-        let old: Vec<Cid> = cut(&cid(0), &before, BOUND).iter().map(|part| part.root).collect();
+        let old: Vec<Cid> = cut(&cid(0), &before, BOUND)
+            .iter()
+            .map(|part| part.root)
+            .collect();
         assert!(old.len() > 40);
 
         let mut changed = 0;
         for position in (0..1_000).step_by(100) {
             let mut after = before.clone();
             after.insert(position, (cid(5_000 + position), BOUND / 40));
-            changed += cut(&cid(0), &after, BOUND).iter().filter(|part| !old.contains(&part.root)).count();
+            changed += cut(&cid(0), &after, BOUND)
+                .iter()
+                .filter(|part| !old.contains(&part.root))
+                .count();
         }
         assert!((10..=25).contains(&changed), "{changed}");
     }

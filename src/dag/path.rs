@@ -24,7 +24,10 @@ impl DagPath {
     /// resolve them differently.
     pub fn parse(text: &str) -> Result<Self, DagError> {
         if text.starts_with("/ipns/") || text.starts_with("ipns:") {
-            return Err(bad_path(text, "it begins with a name; 'ipfs-kit resolve' gives its CID".into()));
+            return Err(bad_path(
+                text,
+                "it begins with a name; 'ipfs-kit resolve' gives its CID".into(),
+            ));
         }
         let (first, segments) = Self::split(text, Self::bare(text))?;
         let root = cid::parse(first).map_err(|e| match e {
@@ -48,30 +51,44 @@ impl DagPath {
         if segments.len() > MAX_SEGMENTS {
             return Err(bad(format!("it has more than {MAX_SEGMENTS} names")));
         }
-        if segments.iter().any(|s| s == "." || s == ".." || s.contains('\0')) {
+        if segments
+            .iter()
+            .any(|s| s == "." || s == ".." || s.contains('\0'))
+        {
             return Err(bad("'.', '..' and NUL are not names".into()));
         }
         Ok((first, segments))
     }
 
     pub(crate) fn bare(text: &str) -> &str {
-        let known = ["ipfs://", "ipfs:", "/ipfs/"].iter().find_map(|prefix| text.strip_prefix(prefix));
+        let known = ["ipfs://", "ipfs:", "/ipfs/"]
+            .iter()
+            .find_map(|prefix| text.strip_prefix(prefix));
         known.unwrap_or(text)
     }
 
     /// The part of a path's text that is the root CID.
     pub fn root_text(text: &str) -> &str {
-        Self::bare(text).split('/').find(|part| !part.is_empty()).unwrap_or_default()
+        Self::bare(text)
+            .split('/')
+            .find(|part| !part.is_empty())
+            .unwrap_or_default()
     }
 }
 
 fn bad_path(text: &str, reason: String) -> DagError {
-    DagError::BadPath { path: text.chars().take(80).collect(), reason }
+    DagError::BadPath {
+        path: text.chars().take(80).collect(),
+        reason,
+    }
 }
 
 impl From<Cid> for DagPath {
     fn from(root: Cid) -> Self {
-        DagPath { root, segments: Vec::new() }
+        DagPath {
+            root,
+            segments: Vec::new(),
+        }
     }
 }
 
@@ -86,7 +103,9 @@ impl FromStr for DagPath {
 impl fmt::Display for DagPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "/ipfs/{}", self.root)?;
-        self.segments.iter().try_for_each(|segment| write!(f, "/{segment}"))
+        self.segments
+            .iter()
+            .try_for_each(|segment| write!(f, "/{segment}"))
     }
 }
 
@@ -120,7 +139,16 @@ mod tests {
         let long = format!("{CID}{}", "/a".repeat(5000));
         let deep = format!("{CID}{}", "/a".repeat(300));
         let up = format!("{CID}/../x");
-        for text in ["", "/", "/ipfs/", "/ipns/example.org", "hello", &long, &deep, &up] {
+        for text in [
+            "",
+            "/",
+            "/ipfs/",
+            "/ipns/example.org",
+            "hello",
+            &long,
+            &deep,
+            &up,
+        ] {
             assert!(DagPath::parse(text).is_err(), "{text:.40}");
         }
     }

@@ -38,7 +38,9 @@ impl PbNode {
     /// The canonical encoding: links before data, each link with CID, name and size, in the given order.
     pub fn encode(&self) -> Vec<u8> {
         let data_len = self.data.as_ref().map_or(0, |data| data.len() + 6);
-        let mut out = Vec::with_capacity(data_len + self.links.iter().map(|l| l.name.len() + 60).sum::<usize>());
+        let mut out = Vec::with_capacity(
+            data_len + self.links.iter().map(|l| l.name.len() + 60).sum::<usize>(),
+        );
         for link in &self.links {
             let cid = link.cid.to_bytes();
             let len = 1
@@ -64,7 +66,10 @@ impl PbNode {
     /// The node's block, built with these parameters, and the size of the whole DAG.
     pub fn into_block(self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         let links = self.links.iter().map(|link| link.cid).collect();
-        let below = self.links.iter().fold(0u64, |sum, link| sum.saturating_add(link.tsize));
+        let below = self
+            .links
+            .iter()
+            .fold(0u64, |sum, link| sum.saturating_add(link.tsize));
         let block = params.pb_block(self.encode())?;
         let tsize = below.saturating_add(block.data().len() as u64);
         Ok((LinkedBlock { block, links }, tsize))
@@ -74,8 +79,15 @@ impl PbNode {
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, DagError> {
         let mut node = PbNode::default();
         let data = walk(bytes, |link| {
-            let (name, tsize) = (link.name.unwrap_or_default().to_vec(), link.tsize.unwrap_or(0));
-            node.links.push(PbLink { cid: link.cid, name, tsize });
+            let (name, tsize) = (
+                link.name.unwrap_or_default().to_vec(),
+                link.tsize.unwrap_or(0),
+            );
+            node.links.push(PbLink {
+                cid: link.cid,
+                name,
+                tsize,
+            });
         })?;
         node.data = data.map(|data| bytes.slice_ref(data));
         Ok(node)
@@ -111,7 +123,10 @@ pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
     };
     walk(bytes, each).ok()?;
     // Larger children are inner nodes.
-    total.checked_div(links).filter(|mean| !named && *mean <= MAX_BLOCK_BYTES as u64).map(|mean| mean as u32)
+    total
+        .checked_div(links)
+        .filter(|mean| !named && *mean <= MAX_BLOCK_BYTES as u64)
+        .map(|mean| mean as u32)
 }
 
 /// An encoded link, in which absent fields differ from empty ones.
@@ -122,10 +137,17 @@ pub(crate) struct RawLink<'a> {
 }
 
 /// Calls `each` for the links of a node; returns its data.
-pub(crate) fn walk<'a>(bytes: &'a [u8], mut each: impl FnMut(RawLink<'a>)) -> Result<Option<&'a [u8]>, DagError> {
+pub(crate) fn walk<'a>(
+    bytes: &'a [u8],
+    mut each: impl FnMut(RawLink<'a>),
+) -> Result<Option<&'a [u8]>, DagError> {
     if bytes.len() > MAX_BLOCK_BYTES {
         let (count, limit) = (bytes.len() as u64, MAX_BLOCK_BYTES as u64);
-        return Err(DagError::TooLarge { what: "bytes in a dag-pb node", count, limit });
+        return Err(DagError::TooLarge {
+            what: "bytes in a dag-pb node",
+            count,
+            limit,
+        });
     }
     let mut reader = Reader::new(CODEC, bytes);
     let mut data = None;
@@ -138,12 +160,18 @@ pub(crate) fn walk<'a>(bytes: &'a [u8], mut each: impl FnMut(RawLink<'a>)) -> Re
                 data = Some(bytes);
                 links_ended = links > 0;
             }
-            (2, Value::Bytes(_)) if links_ended => return Err(reader.err("links on both sides of the data")),
+            (2, Value::Bytes(_)) if links_ended => {
+                return Err(reader.err("links on both sides of the data"));
+            }
             (2, Value::Bytes(bytes)) => {
                 links += 1;
                 if links > MAX_LINKS {
                     let limit = MAX_LINKS as u64;
-                    return Err(DagError::TooLarge { what: "links in a dag-pb node", count: links as u64, limit });
+                    return Err(DagError::TooLarge {
+                        what: "links in a dag-pb node",
+                        count: links as u64,
+                        limit,
+                    });
                 }
                 each(link(bytes)?);
             }
@@ -163,7 +191,11 @@ fn link(bytes: &[u8]) -> Result<RawLink<'_>, DagError> {
             }
             (2, Value::Bytes(bytes)) if name.is_none() && tsize.is_none() => name = Some(bytes),
             (3, Value::Varint(number)) if tsize.is_none() => tsize = Some(number),
-            _ => return Err(reader.err(format!("a link's field {field} is repeated, misplaced or unknown"))),
+            _ => {
+                return Err(reader.err(format!(
+                    "a link's field {field} is repeated, misplaced or unknown"
+                )));
+            }
         }
     }
     let cid = cid.ok_or_else(|| reader.err("a link without a CID"))?;
@@ -178,14 +210,27 @@ mod tests {
     use crate::base::{Block, Codec, Hash};
 
     fn cid(byte: u8) -> Cid {
-        *Block::new(Codec::Raw, Hash::Sha2_256, vec![byte]).unwrap().cid()
+        *Block::new(Codec::Raw, Hash::Sha2_256, vec![byte])
+            .unwrap()
+            .cid()
     }
 
     fn node() -> impl Strategy<Value = PbNode> {
-        let link = (any::<u8>(), proptest::collection::vec(any::<u8>(), 0..20), any::<u64>());
+        let link = (
+            any::<u8>(),
+            proptest::collection::vec(any::<u8>(), 0..20),
+            any::<u64>(),
+        );
         let data = proptest::option::of(proptest::collection::vec(any::<u8>(), 0..50));
         (proptest::collection::vec(link, 0..8), data).prop_map(|(links, data)| PbNode {
-            links: links.into_iter().map(|(b, name, tsize)| PbLink { cid: cid(b), name, tsize }).collect(),
+            links: links
+                .into_iter()
+                .map(|(b, name, tsize)| PbLink {
+                    cid: cid(b),
+                    name,
+                    tsize,
+                })
+                .collect(),
             data: data.map(Bytes::from),
         })
     }
@@ -212,13 +257,25 @@ mod tests {
 
     #[test]
     fn contradictory_nodes_are_refused() {
-        let good = PbNode { links: vec![PbLink { cid: cid(1), name: b"a".to_vec(), tsize: 1 }], data: None }.encode();
+        let good = PbNode {
+            links: vec![PbLink {
+                cid: cid(1),
+                name: b"a".to_vec(),
+                tsize: 1,
+            }],
+            data: None,
+        }
+        .encode();
         let twice_data = [0x0a, 1, b'x', 0x0a, 1, b'y'];
         let both_sides = [&good[..], &[0x0a, 0], &good].concat();
         let before = [&[0x0a, 0], &good[..], &good].concat();
         assert!(PbNode::decode(&twice_data).is_err());
         assert!(PbNode::decode(&both_sides).is_err());
-        assert_eq!(PbNode::decode(&before).unwrap().links.len(), 2, "data first is how old writers did it");
+        assert_eq!(
+            PbNode::decode(&before).unwrap().links.len(),
+            2,
+            "data first is how old writers did it"
+        );
         assert!(PbNode::decode(&[0x12, 0]).is_err(), "a link without a CID");
         assert!(PbNode::decode(&[0x1a, 0]).is_err(), "an unknown field");
         assert!(PbNode::decode(&good[..good.len() - 1]).is_err());
@@ -246,7 +303,13 @@ mod tests {
         for _ in 0..=MAX_LINKS {
             wire::put_bytes(&mut bytes, 2, &tiny);
         }
-        assert!(matches!(PbNode::decode(&bytes), Err(DagError::TooLarge { .. })));
-        assert!(matches!(PbNode::decode(&vec![0; MAX_BLOCK_BYTES + 1]), Err(DagError::TooLarge { .. })));
+        assert!(matches!(
+            PbNode::decode(&bytes),
+            Err(DagError::TooLarge { .. })
+        ));
+        assert!(matches!(
+            PbNode::decode(&vec![0; MAX_BLOCK_BYTES + 1]),
+            Err(DagError::TooLarge { .. })
+        ));
     }
 }

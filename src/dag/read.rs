@@ -63,22 +63,41 @@ impl UnixFsNode {
         match Codec::from(cid.codec()) {
             Codec::Raw => {
                 let size = bytes.len() as u64;
-                return Ok(UnixFsNode::File(FileNode { data: bytes.clone(), size, ..FileNode::default() }));
+                return Ok(UnixFsNode::File(FileNode {
+                    data: bytes.clone(),
+                    size,
+                    ..FileNode::default()
+                }));
             }
             Codec::DagPb => {}
-            other => return Err(DagError::NotUnixFs { cid: Box::new(*cid), codec: other.code() }),
+            other => {
+                return Err(DagError::NotUnixFs {
+                    cid: Box::new(*cid),
+                    codec: other.code(),
+                });
+            }
         }
         let node = PbNode::decode_shared(bytes)?;
         let Some(data) = &node.data else {
-            return Err(DagError::malformed("unixfs", format!("{cid} is a dag-pb node without unixfs data")));
+            return Err(DagError::malformed(
+                "unixfs",
+                format!("{cid} is a dag-pb node without unixfs data"),
+            ));
         };
         let message = UnixFs::decode(data)?;
         match message.kind {
             DataType::Raw | DataType::File => Ok(UnixFsNode::File(file(cid, message, node.links)?)),
             DataType::Directory => directory(node.links).map(UnixFsNode::Directory),
-            DataType::Symlink => Ok(UnixFsNode::Symlink(message.data.unwrap_or_default().to_vec())),
-            DataType::HamtShard => Err(DagError::Sharded { cid: Box::new(*cid) }),
-            DataType::Metadata => Err(DagError::NotAFile { cid: Box::new(*cid), found: DataType::Metadata.as_str() }),
+            DataType::Symlink => Ok(UnixFsNode::Symlink(
+                message.data.unwrap_or_default().to_vec(),
+            )),
+            DataType::HamtShard => Err(DagError::Sharded {
+                cid: Box::new(*cid),
+            }),
+            DataType::Metadata => Err(DagError::NotAFile {
+                cid: Box::new(*cid),
+                found: DataType::Metadata.as_str(),
+            }),
         }
     }
 
@@ -93,30 +112,55 @@ impl UnixFsNode {
 }
 
 fn file(cid: &Cid, message: UnixFs, links: Vec<PbLink>) -> Result<FileNode, DagError> {
-    let mismatch = |declared, actual| DagError::SizeMismatch { cid: Box::new(*cid), declared, actual };
+    let mismatch = |declared, actual| DagError::SizeMismatch {
+        cid: Box::new(*cid),
+        declared,
+        actual,
+    };
     if message.blocksizes.len() != links.len() {
         return Err(DagError::malformed(
             "unixfs",
-            format!("{cid} has {} links and the sizes of {}", links.len(), message.blocksizes.len()),
+            format!(
+                "{cid} has {} links and the sizes of {}",
+                links.len(),
+                message.blocksizes.len()
+            ),
         ));
     }
     let data = message.data.unwrap_or_default();
-    let sum = message.blocksizes.iter().try_fold(data.len() as u64, |sum, size| sum.checked_add(*size));
+    let sum = message
+        .blocksizes
+        .iter()
+        .try_fold(data.len() as u64, |sum, size| sum.checked_add(*size));
     let size = sum.ok_or_else(|| mismatch(message.filesize.unwrap_or(u64::MAX), u64::MAX))?;
     if let Some(declared) = message.filesize.filter(|declared| *declared != size) {
         return Err(mismatch(declared, size));
     }
-    let children = links.into_iter().map(|link| link.cid).zip(message.blocksizes).collect();
-    Ok(FileNode { data, children, size, mode: message.mode })
+    let children = links
+        .into_iter()
+        .map(|link| link.cid)
+        .zip(message.blocksizes)
+        .collect();
+    Ok(FileNode {
+        data,
+        children,
+        size,
+        mode: message.mode,
+    })
 }
 
 fn directory(links: Vec<PbLink>) -> Result<Vec<DirEntry>, DagError> {
-    let entries: Vec<DirEntry> =
-        links.into_iter().map(|PbLink { name, cid, tsize }| DirEntry { name, cid, tsize }).collect();
+    let entries: Vec<DirEntry> = links
+        .into_iter()
+        .map(|PbLink { name, cid, tsize }| DirEntry { name, cid, tsize })
+        .collect();
     let mut names: Vec<&[u8]> = entries.iter().map(|entry| entry.name.as_slice()).collect();
     names.sort_unstable();
     if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(DagError::BadName { name: printable(pair[0]), reason: "two entries have it" });
+        return Err(DagError::BadName {
+            name: printable(pair[0]),
+            reason: "two entries have it",
+        });
     }
     names.into_iter().try_for_each(check_entry)?;
     Ok(entries)
@@ -127,7 +171,10 @@ fn directory(links: Vec<PbLink>) -> Result<Vec<DirEntry>, DagError> {
 pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
     match UnixFsNode::decode(cid, bytes)? {
         UnixFsNode::Directory(entries) => Ok(entries),
-        other => Err(DagError::NotADirectory { cid: Box::new(*cid), found: other.kind() }),
+        other => Err(DagError::NotADirectory {
+            cid: Box::new(*cid),
+            found: other.kind(),
+        }),
     }
 }
 
@@ -135,14 +182,28 @@ pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
 enum FilePart {
     /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its offset. One that
     /// was `postponed` for its many links is requested again when it is the next.
-    Wanted { cid: Cid, size: Option<u64>, offset: u64, depth: u8, requested: bool, postponed: bool },
+    Wanted {
+        cid: Cid,
+        size: Option<u64>,
+        offset: u64,
+        depth: u8,
+        requested: bool,
+        postponed: bool,
+    },
     /// Bytes of the file within the range.
     Ready(Bytes),
 }
 
 impl FilePart {
     fn wanted(cid: Cid, size: Option<u64>, offset: u64, depth: u8) -> Self {
-        FilePart::Wanted { cid, size, offset, depth, requested: false, postponed: false }
+        FilePart::Wanted {
+            cid,
+            size,
+            offset,
+            depth,
+            requested: false,
+            postponed: false,
+        }
     }
 }
 
@@ -166,7 +227,13 @@ impl FileReader {
     /// A reader of a range of the file, which may exceed its end.
     pub fn with_range(root: Cid, range: Range<u64>) -> Self {
         let parts = VecDeque::from([FilePart::wanted(root, None, 0, 0)]);
-        FileReader { parts, range, window_bytes: DEFAULT_WINDOW_BYTES, size: None, outstanding: 0 }
+        FileReader {
+            parts,
+            range,
+            window_bytes: DEFAULT_WINDOW_BYTES,
+            size: None,
+            outstanding: 0,
+        }
     }
 
     /// Sets the read-ahead in bytes.
@@ -204,8 +271,15 @@ impl FileReader {
             blocks += 1;
             match part {
                 FilePart::Ready(bytes) => ahead += bytes.len() as u64,
-                FilePart::Wanted { postponed: true, .. } if blocks > 1 => break,
-                FilePart::Wanted { cid, size, requested, .. } => {
+                FilePart::Wanted {
+                    postponed: true, ..
+                } if blocks > 1 => break,
+                FilePart::Wanted {
+                    cid,
+                    size,
+                    requested,
+                    ..
+                } => {
                     ahead = ahead.saturating_add(size.unwrap_or(0));
                     // A block may occur several times in a file; one fetch serves all occurrences in the window.
                     if !*requested && !pending.contains(cid) && !out.contains(cid) {
@@ -232,7 +306,15 @@ impl FileReader {
         let mut left = self.outstanding;
         let mut decoded = None;
         while left > 0 && at < self.parts.len() {
-            let FilePart::Wanted { cid: wanted, size, offset, depth, requested: true, .. } = &self.parts[at] else {
+            let FilePart::Wanted {
+                cid: wanted,
+                size,
+                offset,
+                depth,
+                requested: true,
+                ..
+            } = &self.parts[at]
+            else {
                 at += 1;
                 continue;
             };
@@ -247,8 +329,18 @@ impl FileReader {
                 None => decoded.insert(file_node(cid, bytes)?),
             };
             self.outstanding -= 1;
-            if at > 0 && !node.children.is_empty() && self.parts.len() + node.children.len() > MAX_PARTS / 2 {
-                self.parts[at] = FilePart::Wanted { cid: *cid, size, offset, depth, requested: false, postponed: true };
+            if at > 0
+                && !node.children.is_empty()
+                && self.parts.len() + node.children.len() > MAX_PARTS / 2
+            {
+                self.parts[at] = FilePart::Wanted {
+                    cid: *cid,
+                    size,
+                    offset,
+                    depth,
+                    requested: false,
+                    postponed: true,
+                };
                 continue;
             }
             at += self.expand(at, cid, node, size, offset, depth)?;
@@ -268,7 +360,11 @@ impl FileReader {
     ) -> Result<usize, DagError> {
         match expected {
             Some(declared) if declared != node.size => {
-                return Err(DagError::SizeMismatch { cid: Box::new(*cid), declared, actual: node.size });
+                return Err(DagError::SizeMismatch {
+                    cid: Box::new(*cid),
+                    declared,
+                    actual: node.size,
+                });
             }
             Some(_) => {}
             None => {
@@ -278,13 +374,19 @@ impl FileReader {
         }
         if depth >= MAX_DEPTH && !node.children.is_empty() {
             let limit = u64::from(MAX_DEPTH);
-            return Err(DagError::TooLarge { what: "levels of a file", count: limit + 1, limit });
+            return Err(DagError::TooLarge {
+                what: "levels of a file",
+                count: limit + 1,
+                limit,
+            });
         }
         let mut new = Vec::new();
         let data_end = offset + node.data.len() as u64;
         let cut = self.overlap(offset, data_end);
         if !cut.is_empty() {
-            let data = node.data.slice((cut.start - offset) as usize..(cut.end - offset) as usize);
+            let data = node
+                .data
+                .slice((cut.start - offset) as usize..(cut.end - offset) as usize);
             new.push(FilePart::Ready(data));
         }
         let mut start = data_end;
@@ -299,7 +401,11 @@ impl FileReader {
         }
         if self.parts.len() + new.len() > MAX_PARTS {
             let count = (self.parts.len() + new.len()) as u64;
-            return Err(DagError::TooLarge { what: "links of a file waiting", count, limit: MAX_PARTS as u64 });
+            return Err(DagError::TooLarge {
+                what: "links of a file waiting",
+                count,
+                limit: MAX_PARTS as u64,
+            });
         }
         let added = new.len();
         if let [_] = new.as_slice() {
@@ -333,7 +439,12 @@ impl FileReader {
 /// Reads a file node and drops its empty children: a node can occur many times, and each child costs work every time.
 fn file_node(cid: &Cid, bytes: &Bytes) -> Result<FileNode, DagError> {
     let decoded = match UnixFsNode::decode(cid, bytes) {
-        Err(DagError::Sharded { cid }) => return Err(DagError::NotAFile { cid, found: "directory" }),
+        Err(DagError::Sharded { cid }) => {
+            return Err(DagError::NotAFile {
+                cid,
+                found: "directory",
+            });
+        }
         decoded => decoded?,
     };
     match decoded {
@@ -341,7 +452,10 @@ fn file_node(cid: &Cid, bytes: &Bytes) -> Result<FileNode, DagError> {
             node.children.retain(|(_, size)| *size > 0);
             Ok(node)
         }
-        other => Err(DagError::NotAFile { cid: Box::new(*cid), found: other.kind() }),
+        other => Err(DagError::NotAFile {
+            cid: Box::new(*cid),
+            found: other.kind(),
+        }),
     }
 }
 

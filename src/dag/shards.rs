@@ -25,7 +25,11 @@ impl ShardBuilder {
     pub fn new(params: ImportParams, attributes: Attributes) -> Result<Self, DagError> {
         params.validate()?;
         let root = Shard::empty(params.hamt_fanout, attributes);
-        Ok(ShardBuilder { params, open: vec![root], last: None })
+        Ok(ShardBuilder {
+            params,
+            open: vec![root],
+            last: None,
+        })
     }
 
     /// Adds the next entry, ordered by [`hash_name`] and then by name; complete shards are added to `out`, the deepest
@@ -37,11 +41,18 @@ impl ShardBuilder {
             self.last = Some((hash, entry));
             return Ok(());
         };
-        let bad = |name: &[u8], reason| Err(DagError::BadName { name: printable(name), reason });
+        let bad = |name: &[u8], reason| {
+            Err(DagError::BadName {
+                name: printable(name),
+                reason,
+            })
+        };
         match (last_hash, &last.name).cmp(&(hash, &entry.name)) {
             std::cmp::Ordering::Less => {}
             std::cmp::Ordering::Equal => return bad(&last.name, "two entries have it"),
-            std::cmp::Ordering::Greater => return bad(&entry.name, "it is out of the order of hashes"),
+            std::cmp::Ordering::Greater => {
+                return bad(&entry.name, "it is out of the order of hashes");
+            }
         }
         let Some(shared) = self.levels_shared(last_hash, hash) else {
             return bad(&last.name, "its hash is the same as another name's");
@@ -95,7 +106,10 @@ impl ShardBuilder {
     fn close(&mut self, hash: u64, out: &mut Vec<LinkedBlock>) -> Result<(), DagError> {
         let (cid, tsize) = self.seal(out)?;
         let level = self.open.len().saturating_sub(1);
-        if let (Some(slot), Some(above)) = (slot_at(hash, self.params.hamt_fanout, level), self.open.last_mut()) {
+        if let (Some(slot), Some(above)) = (
+            slot_at(hash, self.params.hamt_fanout, level),
+            self.open.last_mut(),
+        ) {
             above.set(slot, Some(Slot::Shard { slot, cid, tsize }));
         }
         Ok(())

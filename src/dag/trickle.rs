@@ -28,13 +28,19 @@ struct OpenNode {
 
 impl OpenNode {
     fn new(limit: Option<usize>) -> Self {
-        OpenNode { children: Vec::new(), limit, trees: 0 }
+        OpenNode {
+            children: Vec::new(),
+            limit,
+            trees: 0,
+        }
     }
 }
 
 impl Trickle {
     pub(super) fn new() -> Self {
-        Trickle { open: vec![OpenNode::new(None)] }
+        Trickle {
+            open: vec![OpenNode::new(None)],
+        }
     }
 
     /// Adds the next leaf; complete nodes are added to `out`.
@@ -81,7 +87,11 @@ impl Trickle {
         while self.open.len() > 1 {
             self.close(params, out)?;
         }
-        let root = self.open.pop().map(|node| node.children).unwrap_or_default();
+        let root = self
+            .open
+            .pop()
+            .map(|node| node.children)
+            .unwrap_or_default();
         join(params, root, attributes, out)
     }
 }

@@ -94,30 +94,50 @@ impl UnixFs {
     /// A message with only a type.
     pub fn new(kind: DataType) -> Self {
         let (data, filesize, blocksizes) = (None, None, Vec::new());
-        UnixFs { kind, data, filesize, blocksizes, hash_type: None, fanout: None, mode: None, mtime: None }
+        UnixFs {
+            kind,
+            data,
+            filesize,
+            blocksizes,
+            hash_type: None,
+            fanout: None,
+            mode: None,
+            mtime: None,
+        }
     }
 
     /// The size of a file. Other implementations may omit `filesize`.
     pub(crate) fn size(&self) -> u64 {
         self.filesize.unwrap_or_else(|| {
             let own = self.data.as_ref().map_or(0, |data| data.len() as u64);
-            self.blocksizes.iter().fold(own, |sum, size| sum.saturating_add(*size))
+            self.blocksizes
+                .iter()
+                .fold(own, |sum, size| sum.saturating_add(*size))
         })
     }
 
     /// A message with a type and attributes.
     pub fn with_attributes(kind: DataType, attributes: &Attributes) -> Self {
-        UnixFs { mode: attributes.mode, mtime: attributes.mtime, ..UnixFs::new(kind) }
+        UnixFs {
+            mode: attributes.mode,
+            mtime: attributes.mtime,
+            ..UnixFs::new(kind)
+        }
     }
 
     /// Its attributes.
     pub fn attributes(&self) -> Attributes {
-        Attributes { mode: self.mode, mtime: self.mtime }
+        Attributes {
+            mode: self.mode,
+            mtime: self.mtime,
+        }
     }
 
     /// The encoding, with fields in the same order as in Kubo.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.data.as_ref().map_or(0, Bytes::len) + 24 + self.blocksizes.len() * 5);
+        let mut out = Vec::with_capacity(
+            self.data.as_ref().map_or(0, Bytes::len) + 24 + self.blocksizes.len() * 5,
+        );
         wire::put_number(&mut out, 1, self.kind as u64);
         if let Some(data) = &self.data {
             wire::put_bytes(&mut out, 2, data);
@@ -128,7 +148,11 @@ impl UnixFs {
         for size in &self.blocksizes {
             wire::put_number(&mut out, 4, *size);
         }
-        for (field, value) in [(5, self.hash_type), (6, self.fanout), (7, self.mode.map(u64::from))] {
+        for (field, value) in [
+            (5, self.hash_type),
+            (6, self.fanout),
+            (7, self.mode.map(u64::from)),
+        ] {
             if let Some(value) = value {
                 wire::put_number(&mut out, field, value);
             }
@@ -164,8 +188,10 @@ impl UnixFs {
             }
             match (field, value) {
                 (1, Value::Varint(number)) => {
-                    kind =
-                        Some(DataType::from_number(number).ok_or_else(|| reader.err(format!("node type {number}")))?);
+                    kind = Some(
+                        DataType::from_number(number)
+                            .ok_or_else(|| reader.err(format!("node type {number}")))?,
+                    );
                 }
                 (2, Value::Bytes(data)) => out.data = Some(bytes.slice_ref(data)),
                 (3, Value::Varint(size)) => out.filesize = Some(size),
@@ -179,7 +205,11 @@ impl UnixFs {
             }
             if out.blocksizes.len() > MAX_LINKS {
                 let (count, limit) = (out.blocksizes.len() as u64, MAX_LINKS as u64);
-                return Err(DagError::TooLarge { what: "block sizes in a unixfs node", count, limit });
+                return Err(DagError::TooLarge {
+                    what: "block sizes in a unixfs node",
+                    count,
+                    limit,
+                });
             }
         }
         out.kind = kind.ok_or_else(|| reader.err("the node type is missing"))?;
@@ -191,8 +221,8 @@ impl UnixFs {
 fn unpack(packed: &[u8], into: &mut Vec<u64>) -> Result<(), DagError> {
     let mut rest = packed;
     while !rest.is_empty() {
-        let (number, left) =
-            unsigned_varint::decode::u64(rest).map_err(|e| DagError::malformed(CODEC, e.to_string()))?;
+        let (number, left) = unsigned_varint::decode::u64(rest)
+            .map_err(|e| DagError::malformed(CODEC, e.to_string()))?;
         into.push(number);
         rest = left;
         if into.len() > MAX_LINKS {
@@ -281,7 +311,10 @@ mod tests {
             &[0x08, 0x02, 0x12, 0x05, b'x'],
             &[0x0a, 0x00],
         ] {
-            assert!(UnixFs::decode(&Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
+            assert!(
+                UnixFs::decode(&Bytes::copy_from_slice(bytes)).is_err(),
+                "{bytes:?}"
+            );
         }
         let unknown = Bytes::from_static(&[0x08, 0x02, 0x18, 0x00, 0x78, 0x01]);
         assert_eq!(UnixFs::decode(&unknown).unwrap().kind, DataType::File);

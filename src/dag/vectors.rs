@@ -44,7 +44,11 @@ fn keep(store: &mut Store, blocks: Vec<LinkedBlock>) {
     }
 }
 
-fn import(params: &ImportParams, pieces: impl Iterator<Item = Vec<u8>>, store: Option<&mut Store>) -> FileRoot {
+fn import(
+    params: &ImportParams,
+    pieces: impl Iterator<Item = Vec<u8>>,
+    store: Option<&mut Store>,
+) -> FileRoot {
     let mut builder = FileBuilder::new(params.clone()).unwrap();
     let mut chunker = Chunker::new(params.chunker);
     let mut blocks = Vec::new();
@@ -85,13 +89,20 @@ fn import_stream(params: &ImportParams, seed: &str, mut len: usize) -> String {
 fn ipip_499_files_v0_2015() {
     let params = ImportParams::default();
     let hello = import(&params, std::iter::once(b"hello world".to_vec()), None);
-    assert_eq!(hello.cid.to_string(), "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD");
+    assert_eq!(
+        hello.cid.to_string(),
+        "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD"
+    );
     assert_eq!((hello.size, hello.tsize), (11, 19));
     for (len, cid) in [
         (262_144, "QmWmRj3dFDZdb6ABvbmKhEL6TmPbAfBZ1t5BxsEyJrcZhE"),
         (262_145, "QmYyLxtzZyW22zpoVAtKANLRHpDjZtNeDjQdJrcQNWoRkJ"),
     ] {
-        assert_eq!(import_stream(&params, "chunk-v0-seed", len), cid, "{len} bytes");
+        assert_eq!(
+            import_stream(&params, "chunk-v0-seed", len),
+            cid,
+            "{len} bytes"
+        );
     }
 }
 
@@ -101,16 +112,26 @@ fn ipip_499_files_v0_2015() {
 fn ipip_499_full_nodes_v0_2015() {
     let params = ImportParams::default();
     let mut stream = Keystream::new("v0-seed");
-    let (mut full, mut over) = (TreeBuilder::new(params.clone()).unwrap(), TreeBuilder::new(params.clone()).unwrap());
+    let (mut full, mut over) = (
+        TreeBuilder::new(params.clone()).unwrap(),
+        TreeBuilder::new(params.clone()).unwrap(),
+    );
     for _ in 0..174 {
         let (_, root) = leaf(&params, stream.take(262_144).into()).unwrap();
         assert!(full.push(root).unwrap().is_empty());
         over.push(root).unwrap();
     }
-    over.push(leaf(&params, stream.take(1).into()).unwrap().1).unwrap();
+    over.push(leaf(&params, stream.take(1).into()).unwrap().1)
+        .unwrap();
     let (full, over) = (full.finish(NONE).unwrap().1, over.finish(NONE).unwrap().1);
-    assert_eq!(full.cid.to_string(), "QmUbBALi174SnogsUzLpYbD4xPiBSFANF4iztWCsHbMKh2");
-    assert_eq!(over.cid.to_string(), "QmV81WL765sC8DXsRhE5fJv2rwhS4icHRaf3J9Zk5FdRnW");
+    assert_eq!(
+        full.cid.to_string(),
+        "QmUbBALi174SnogsUzLpYbD4xPiBSFANF4iztWCsHbMKh2"
+    );
+    assert_eq!(
+        over.cid.to_string(),
+        "QmV81WL765sC8DXsRhE5fJv2rwhS4icHRaf3J9Zk5FdRnW"
+    );
     assert_eq!((full.size, over.size), (174 * 262_144, 174 * 262_144 + 1));
 }
 
@@ -118,24 +139,46 @@ fn ipip_499_full_nodes_v0_2015() {
 fn ipip_499_files_v1_2025() {
     let params = ImportParams::v1_2025();
     let hello = import(&params, std::iter::once(b"hello world".to_vec()), None);
-    assert_eq!(hello.cid.to_string(), "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e");
+    assert_eq!(
+        hello.cid.to_string(),
+        "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
+    );
     for (len, cid) in [
-        (1_048_576, "bafkreiacndfy443ter6qr2tmbbdhadvxxheowwf75s6zehscklu6ezxmta"),
-        (1_048_577, "bafybeigmix7t42i6jacydtquhet7srwvgpizfg7gjbq7627d35mjomtu64"),
+        (
+            1_048_576,
+            "bafkreiacndfy443ter6qr2tmbbdhadvxxheowwf75s6zehscklu6ezxmta",
+        ),
+        (
+            1_048_577,
+            "bafybeigmix7t42i6jacydtquhet7srwvgpizfg7gjbq7627d35mjomtu64",
+        ),
     ] {
-        assert_eq!(import_stream(&params, "chunk-v1-seed", len), cid, "{len} bytes");
+        assert_eq!(
+            import_stream(&params, "chunk-v1-seed", len),
+            cid,
+            "{len} bytes"
+        );
     }
 }
 
 const ALPHABET: &[u8; 39] = b"abcdefghijklmnopqrstuvwxyz01234567890-_";
 
 /// The directories of IPIP-499: `count` files holding "x"; the last name has its own length.
-fn ipip_499_dir(params: &ImportParams, seed: &str, count: usize, name_len: usize) -> Result<String, DagError> {
+fn ipip_499_dir(
+    params: &ImportParams,
+    seed: &str,
+    count: usize,
+    name_len: usize,
+) -> Result<String, DagError> {
     let mut stream = Keystream::new(seed);
     let file = import(params, std::iter::once(b"x".to_vec()), None);
     let mut dir = DirBuilder::new();
     for _ in 0..count {
-        let name: Vec<u8> = stream.take(name_len).iter().map(|b| ALPHABET[usize::from(*b) % 39]).collect();
+        let name: Vec<u8> = stream
+            .take(name_len)
+            .iter()
+            .map(|b| ALPHABET[usize::from(*b) % 39])
+            .collect();
         dir.add(name, file.cid, file.tsize)?;
     }
     Ok(dir.build(params)?.0.block.cid().to_string())
@@ -150,7 +193,10 @@ fn ipip_499_directories_v0_2015() {
     );
     assert!(matches!(
         ipip_499_dir(&params, "hamt-unixfs-v0-2015", 4033, 31),
-        Err(DagError::WouldShard { bytes: 262_145, limit: 262_144 })
+        Err(DagError::WouldShard {
+            bytes: 262_145,
+            limit: 262_144
+        })
     ));
 }
 
@@ -163,26 +209,49 @@ fn ipip_499_directories_v1_2025() {
         let mut dir = DirBuilder::new();
         for n in 0..4766 {
             let len = if n == 4765 { last } else { 11 };
-            let name: Vec<u8> = stream.take(len).iter().map(|b| ALPHABET[usize::from(*b) % 39]).collect();
+            let name: Vec<u8> = stream
+                .take(len)
+                .iter()
+                .map(|b| ALPHABET[usize::from(*b) % 39])
+                .collect();
             dir.add(name, file.cid, file.tsize).unwrap();
         }
         dir.build(&params)
     };
     let (out, _) = dir(21).unwrap();
-    assert_eq!(out.block.cid().to_string(), "bafybeic3h7rwruealwxkacabdy45jivq2crwz6bufb5ljwupn36gicplx4");
+    assert_eq!(
+        out.block.cid().to_string(),
+        "bafybeic3h7rwruealwxkacabdy45jivq2crwz6bufb5ljwupn36gicplx4"
+    );
     assert_eq!(out.block.data().len(), 262_144);
-    assert!(matches!(dir(22), Err(DagError::WouldShard { bytes: 262_145, limit: 262_144 })));
+    assert!(matches!(
+        dir(22),
+        Err(DagError::WouldShard {
+            bytes: 262_145,
+            limit: 262_144
+        })
+    ));
 }
 
 #[test]
 fn well_known_empty_things() {
     let params = ImportParams::default();
     let (dir, tsize) = DirBuilder::new().build(&params).unwrap();
-    assert_eq!(dir.block.cid().to_string(), "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn");
+    assert_eq!(
+        dir.block.cid().to_string(),
+        "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
+    );
     assert_eq!(tsize, 4);
     let file = import(&params, std::iter::empty(), None);
-    assert_eq!(file.cid.to_string(), "QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH");
-    let raw = ImportParams { cid_version: 1, raw_leaves: true, ..params };
+    assert_eq!(
+        file.cid.to_string(),
+        "QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH"
+    );
+    let raw = ImportParams {
+        cid_version: 1,
+        raw_leaves: true,
+        ..params
+    };
     assert_eq!(
         import(&raw, std::iter::empty(), None).cid.to_string(),
         "bafkreihdwdcefgh4dqkjv67uzcmw7ojee6xedzdetojuzjevtenxquvyku"
@@ -191,8 +260,16 @@ fn well_known_empty_things() {
 
 #[test]
 fn symbolic_links_are_their_targets_in_a_node() {
-    let out = symlink(&ImportParams::default(), b"../target", &Attributes::default()).unwrap();
-    assert_eq!(out.block.data().as_ref(), b"\x0a\x0d\x08\x04\x12\x09../target");
+    let out = symlink(
+        &ImportParams::default(),
+        b"../target",
+        &Attributes::default(),
+    )
+    .unwrap();
+    assert_eq!(
+        out.block.data().as_ref(),
+        b"\x0a\x0d\x08\x04\x12\x09../target"
+    );
     assert_eq!(
         UnixFsNode::decode(out.block.cid(), out.block.data()).unwrap(),
         UnixFsNode::Symlink(b"../target".to_vec())
@@ -206,11 +283,28 @@ fn symbolic_links_are_their_targets_in_a_node() {
 fn impossible_names_are_refused_in_both_directions() {
     let file = import(&ImportParams::default(), std::iter::empty(), None);
     for name in [&b""[..], b".", b"..", b"a/b", b"/", b"a\0"] {
-        assert!(DirBuilder::new().add(name, file.cid, 1).is_err(), "{name:?}");
-        let links = vec![pb::PbLink { cid: file.cid, name: name.to_vec(), tsize: 1 }];
-        let node = PbNode { links, data: Some(Bytes::from_static(&[8, 1])) }.encode();
+        assert!(
+            DirBuilder::new().add(name, file.cid, 1).is_err(),
+            "{name:?}"
+        );
+        let links = vec![pb::PbLink {
+            cid: file.cid,
+            name: name.to_vec(),
+            tsize: 1,
+        }];
+        let node = PbNode {
+            links,
+            data: Some(Bytes::from_static(&[8, 1])),
+        }
+        .encode();
         let block = Block::new_v0(node).unwrap();
-        assert!(matches!(read::entries(block.cid(), block.data()), Err(DagError::BadName { .. })), "{name:?}");
+        assert!(
+            matches!(
+                read::entries(block.cid(), block.data()),
+                Err(DagError::BadName { .. })
+            ),
+            "{name:?}"
+        );
     }
     let mut dir = DirBuilder::new();
     dir.add("a", file.cid, 1).unwrap();
@@ -219,7 +313,13 @@ fn impossible_names_are_refused_in_both_directions() {
 }
 
 /// Reads a range, feeding blocks in an order drawn from `order`; checks that the window holds.
-fn read_back(store: &Store, root: Cid, range: std::ops::Range<u64>, window: u64, order: &mut u64) -> Vec<u8> {
+fn read_back(
+    store: &Store,
+    root: Cid,
+    range: std::ops::Range<u64>,
+    window: u64,
+    order: &mut u64,
+) -> Vec<u8> {
     let mut reader = FileReader::with_range(root, range);
     reader.set_window(window);
     let mut open: Vec<Cid> = Vec::new();
@@ -227,7 +327,9 @@ fn read_back(store: &Store, root: Cid, range: std::ops::Range<u64>, window: u64,
     while !reader.is_done() {
         open.extend(reader.needs());
         assert!(!open.is_empty(), "stuck");
-        *order = order.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        *order = order
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         let cid = open.swap_remove((*order >> 33) as usize % open.len());
         reader.feed(&cid, &store[&cid]).unwrap();
         while let Some(bytes) = reader.next_bytes() {
@@ -301,8 +403,22 @@ fn file_block(children: &[(Cid, u64)], filesize: u64) -> Block {
     let mut message = unixfs::UnixFs::new(unixfs::DataType::File);
     message.filesize = Some(filesize);
     message.blocksizes = children.iter().map(|c| c.1).collect();
-    let links = children.iter().map(|c| pb::PbLink { cid: c.0, name: Vec::new(), tsize: 0 }).collect();
-    Block::new_v0(PbNode { links, data: Some(message.encode().into()) }.encode()).unwrap()
+    let links = children
+        .iter()
+        .map(|c| pb::PbLink {
+            cid: c.0,
+            name: Vec::new(),
+            tsize: 0,
+        })
+        .collect();
+    Block::new_v0(
+        PbNode {
+            links,
+            data: Some(message.encode().into()),
+        }
+        .encode(),
+    )
+    .unwrap()
 }
 
 #[test]
@@ -316,11 +432,16 @@ fn lying_sizes_are_found() {
         reader.feed(leaf.cid(), leaf.data())
     };
     feed(&file_block(&[(*leaf.cid(), 3)], 3)).unwrap();
-    for (children, filesize) in
-        [(vec![(*leaf.cid(), 4)], 4), (vec![(*leaf.cid(), 3)], 4), (vec![(*leaf.cid(), u64::MAX), (*leaf.cid(), 2)], 1)]
-    {
+    for (children, filesize) in [
+        (vec![(*leaf.cid(), 4)], 4),
+        (vec![(*leaf.cid(), 3)], 4),
+        (vec![(*leaf.cid(), u64::MAX), (*leaf.cid(), 2)], 1),
+    ] {
         let root = file_block(&children, filesize);
-        assert!(matches!(feed(&root), Err(DagError::SizeMismatch { .. })), "{children:?} {filesize}");
+        assert!(
+            matches!(feed(&root), Err(DagError::SizeMismatch { .. })),
+            "{children:?} {filesize}"
+        );
     }
 }
 
@@ -353,7 +474,11 @@ fn trees_that_lead_nowhere_end() {
 
 #[test]
 fn the_window_bounds_the_needed_blocks() {
-    let params = ImportParams { chunker: Chunking::Size(1000), max_file_links: 50, ..ImportParams::default() };
+    let params = ImportParams {
+        chunker: Chunking::Size(1000),
+        max_file_links: 50,
+        ..ImportParams::default()
+    };
     let mut store = Store::new();
     let data = Keystream::new("window").take(1_000_000);
     let root = import(&params, std::iter::once(data), Some(&mut store));
@@ -370,7 +495,11 @@ fn the_window_bounds_the_needed_blocks() {
             reader.feed(&cid, &store[&cid]).unwrap();
         }
     }
-    assert_eq!(fed, 1 + 1 + 10, "the root, the first node, the window's leaves");
+    assert_eq!(
+        fed,
+        1 + 1 + 10,
+        "the root, the first node, the window's leaves"
+    );
     assert_eq!(reader.size(), Some(1_000_000));
 }
 
@@ -383,10 +512,15 @@ fn read_ahead_does_not_make_a_file_of_many_small_leaves_too_wide() {
     while !reader.is_done() {
         let needs = reader.needs();
         assert!(!needs.is_empty());
-        for block in [&root, &inner, &leaf].into_iter().filter(|block| needs.contains(block.cid())) {
+        for block in [&root, &inner, &leaf]
+            .into_iter()
+            .filter(|block| needs.contains(block.cid()))
+        {
             reader.feed(block.cid(), block.data()).unwrap();
         }
-        read += std::iter::from_fn(|| reader.next_bytes()).map(|bytes| bytes.len()).sum::<usize>();
+        read += std::iter::from_fn(|| reader.next_bytes())
+            .map(|bytes| bytes.len())
+            .sum::<usize>();
     }
     assert_eq!(read, 256 * 1024);
 }
@@ -397,19 +531,35 @@ fn errors_name_the_type_of_other_nodes() {
     let mut reader = FileReader::new(*dir.block.cid());
     reader.needs();
     let err = reader.feed(dir.block.cid(), dir.block.data()).unwrap_err();
-    assert!(err.to_string().contains("is a directory, not a file"), "{err}");
-    let shard = PbNode { links: vec![], data: Some(Bytes::from_static(&[8, 5, 0x28, 0x22, 0x30, 0x80, 2])) };
+    assert!(
+        err.to_string().contains("is a directory, not a file"),
+        "{err}"
+    );
+    let shard = PbNode {
+        links: vec![],
+        data: Some(Bytes::from_static(&[8, 5, 0x28, 0x22, 0x30, 0x80, 2])),
+    };
     let shard = Block::new_v0(shard.encode()).unwrap();
-    assert!(matches!(UnixFsNode::decode(shard.cid(), shard.data()), Err(DagError::Sharded { .. })));
+    assert!(matches!(
+        UnixFsNode::decode(shard.cid(), shard.data()),
+        Err(DagError::Sharded { .. })
+    ));
     let cbor = Block::new(Codec::DagCbor, Hash::Sha2_256, vec![0xa0]).unwrap();
-    assert!(matches!(UnixFsNode::decode(cbor.cid(), cbor.data()), Err(DagError::NotUnixFs { codec: 0x71, .. })));
+    assert!(matches!(
+        UnixFsNode::decode(cbor.cid(), cbor.data()),
+        Err(DagError::NotUnixFs { codec: 0x71, .. })
+    ));
 }
 
 #[test]
 fn published_blocks_are_read_and_written_alike() {
-    let Some(dir) = published("codec") else { return };
+    let Some(dir) = published("codec") else {
+        return;
+    };
     let (mut pb_blocks, mut rewritten, mut cbor_links) = (0, 0, 0);
-    let cases = std::fs::read_dir(dir.join("fixtures")).unwrap().map(|case| case.unwrap().path());
+    let cases = std::fs::read_dir(dir.join("fixtures"))
+        .unwrap()
+        .map(|case| case.unwrap().path());
     for case in cases.filter(|path| path.is_dir()) {
         for file in std::fs::read_dir(case).unwrap() {
             let path = file.unwrap().path();
@@ -417,7 +567,8 @@ fn published_blocks_are_read_and_written_alike() {
             let block = Block::verify(cid, std::fs::read(&path).unwrap()).unwrap();
             match path.extension().and_then(|e| e.to_str()) {
                 Some("dag-pb") => {
-                    let node = PbNode::decode(block.data()).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+                    let node = PbNode::decode(block.data())
+                        .unwrap_or_else(|e| panic!("{}: {e}", path.display()));
                     let again = node.encode();
                     assert_eq!(PbNode::decode(&again).unwrap(), node);
                     assert_eq!(links(&cid, block.data()).unwrap().len(), node.links.len());
@@ -430,18 +581,26 @@ fn published_blocks_are_read_and_written_alike() {
         }
     }
     assert_eq!(pb_blocks, 17);
-    assert!(rewritten >= 8, "only {rewritten} were written as they were read");
+    assert!(
+        rewritten >= 8,
+        "only {rewritten} were written as they were read"
+    );
     assert!(cbor_links > 20, "only {cbor_links} links in dag-cbor");
 }
 
 #[test]
 fn published_malformed_blocks_are_refused() {
-    let Some(dir) = published("codec") else { return };
-    let text = std::fs::read_to_string(dir.join("negative-fixtures/dag-pb/decode/edges.json")).unwrap();
+    let Some(dir) = published("codec") else {
+        return;
+    };
+    let text =
+        std::fs::read_to_string(dir.join("negative-fixtures/dag-pb/decode/edges.json")).unwrap();
     let cases: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap();
     assert!(cases.len() > 5);
     for case in cases {
-        let bytes = data_encoding::HEXLOWER.decode(case["hex"].as_str().unwrap().as_bytes()).unwrap();
+        let bytes = data_encoding::HEXLOWER
+            .decode(case["hex"].as_str().unwrap().as_bytes())
+            .unwrap();
         assert!(PbNode::decode(&bytes).is_err(), "{}", case["name"]);
     }
 }

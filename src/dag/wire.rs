@@ -39,7 +39,9 @@ impl<'a> Reader<'a> {
             1 => Value::Fixed(u64::from_le_bytes(self.array()?)),
             2 => {
                 let len = self.varint()?;
-                let len = usize::try_from(len).ok().filter(|len| *len <= self.rest.len());
+                let len = usize::try_from(len)
+                    .ok()
+                    .filter(|len| *len <= self.rest.len());
                 let len = len.ok_or_else(|| self.err("a field is longer than what is left"))?;
                 Value::Bytes(self.take(len)?)
             }
@@ -54,7 +56,10 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], DagError> {
-        let (head, rest) = self.rest.split_at_checked(len).ok_or_else(|| self.err("truncated"))?;
+        let (head, rest) = self
+            .rest
+            .split_at_checked(len)
+            .ok_or_else(|| self.err("truncated"))?;
         self.rest = rest;
         Ok(head)
     }
@@ -76,7 +81,11 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(self.err(if self.rest.len() < 10 { "truncated" } else { "a number of more than 64 bits" }))
+        Err(self.err(if self.rest.len() < 10 {
+            "truncated"
+        } else {
+            "a number of more than 64 bits"
+        }))
     }
 }
 
@@ -133,10 +142,24 @@ mod tests {
 
     #[test]
     fn hostile_numbers_are_errors() {
-        let overflow = [0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02];
-        let endless = [0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
-        let longer = [0x12, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
-        for bytes in [&overflow[..], &endless, &longer, &[0x08], &[0x00, 0x00], &[0x0b], &[0x0d, 1, 2]] {
+        let overflow = [
+            0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x02,
+        ];
+        let endless = [
+            0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+        ];
+        let longer = [
+            0x12, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01,
+        ];
+        for bytes in [
+            &overflow[..],
+            &endless,
+            &longer,
+            &[0x08],
+            &[0x00, 0x00],
+            &[0x0b],
+            &[0x0d, 1, 2],
+        ] {
             assert!(Reader::new("test", bytes).next().is_err(), "{bytes:?}");
         }
     }

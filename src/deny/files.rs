@@ -49,7 +49,11 @@ impl ListFile {
         }
         let read = List::read(File::open(&self.path)?);
         // A failure of the disk is tried again; wrong content is not.
-        if read.as_ref().err().is_none_or(|error| error.raw_os_error().is_none()) {
+        if read
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.raw_os_error().is_none())
+        {
             self.version = version;
         }
         (self.list, self.error) = (Arc::new(read?), None);
@@ -74,7 +78,10 @@ impl ListFile {
 pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
     let entry = |path: &Path| match known.iter().find(|file| file.path == path) {
         Some(file) => file.clone(),
-        None => ListFile { path: path.to_owned(), ..ListFile::default() },
+        None => ListFile {
+            path: path.to_owned(),
+            ..ListFile::default()
+        },
     };
     let mut files = Vec::new();
     for folder in folders {
@@ -90,7 +97,12 @@ pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
                 let mut unreadable = entry(folder);
                 unreadable.fail(&error);
                 files.push(unreadable);
-                files.extend(known.iter().filter(|file| file.path.parent() == Some(folder)).cloned());
+                files.extend(
+                    known
+                        .iter()
+                        .filter(|file| file.path.parent() == Some(folder))
+                        .cloned(),
+                );
             }
         }
     }
@@ -103,7 +115,8 @@ fn lists_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name();
         // Editors keep their locks in hidden files.
-        if name.as_encoded_bytes().ends_with(b".deny") && !name.as_encoded_bytes().starts_with(b".") {
+        if name.as_encoded_bytes().ends_with(b".deny") && !name.as_encoded_bytes().starts_with(b".")
+        {
             paths.push(folder.join(name));
         }
     }

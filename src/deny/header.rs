@@ -16,16 +16,22 @@ enum Level {
 
 /// Checks a header; returns the status of the list's rules.
 pub(super) fn parse(text: &str) -> Result<u16, String> {
-    let (mut parser, mut levels, mut status) = (Parser::new_from_str(text), Vec::new(), DEFAULT_STATUS);
+    let (mut parser, mut levels, mut status) =
+        (Parser::new_from_str(text), Vec::new(), DEFAULT_STATUS);
     while let Some(next) = parser.next_event() {
-        let (event, _) = next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
+        let (event, _) =
+            next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
         let value = match event {
             Event::StreamEnd => break,
             Event::Scalar(..) | Event::SequenceStart(..) if levels.is_empty() => {
                 return Err("it must consist of 'name: value' lines".into());
             }
             Event::MappingStart(..) | Event::SequenceStart(..) => {
-                levels.push(if matches!(event, Event::MappingStart(..)) { Level::BeforeKey } else { Level::List });
+                levels.push(if matches!(event, Event::MappingStart(..)) {
+                    Level::BeforeKey
+                } else {
+                    Level::List
+                });
                 continue;
             }
             Event::MappingEnd | Event::SequenceEnd => {
@@ -38,7 +44,9 @@ pub(super) fn parse(text: &str) -> Result<u16, String> {
         };
         match &levels[..] {
             [Level::ValueOf(key)] if key == "version" && value != "1" => {
-                return Err(format!("it has version '{value:.20}', and only 1 is supported"));
+                return Err(format!(
+                    "it has version '{value:.20}', and only 1 is supported"
+                ));
             }
             [Level::ValueOf(map), Level::ValueOf(key)] if map == "hints" && key == STATUS_HINT => {
                 status = parse_status(&value)?;
@@ -55,6 +63,9 @@ pub(super) fn parse(text: &str) -> Result<u16, String> {
 }
 
 pub(super) fn parse_status(text: &str) -> Result<u16, String> {
-    let status = text.parse().ok().filter(|status| (400..600).contains(status));
+    let status = text
+        .parse()
+        .ok()
+        .filter(|status| (400..600).contains(status));
     status.ok_or_else(|| format!("{STATUS_HINT} must be a number from 400 to 599"))
 }

@@ -25,12 +25,18 @@ pub(super) struct List {
 impl List {
     pub(super) fn read(file: impl Read) -> io::Result<List> {
         let (mut file, mut start) = (file.take(MAX_FILE_BYTES), Vec::new());
-        file.by_ref().take(MAX_HEADER_BYTES).read_to_end(&mut start)?;
+        file.by_ref()
+            .take(MAX_HEADER_BYTES)
+            .read_to_end(&mut start)?;
         if start.iter().take(8).any(|byte| *byte == 0) {
-            return Err(io::Error::other("it is not text in UTF-8; save it in that encoding"));
+            return Err(io::Error::other(
+                "it is not text in UTF-8; save it in that encoding",
+            ));
         }
         if start.trim_ascii_end().contains(&b'\r') && !start.contains(&b'\n') {
-            return Err(io::Error::other("its lines end in CR; save it with LF or CRLF"));
+            return Err(io::Error::other(
+                "its lines end in CR; save it with LF or CRLF",
+            ));
         }
         let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
         let (header_lines, status) = read_header(start)?;
@@ -38,7 +44,11 @@ impl List {
         let mut lines = BufReader::new(start.chain(&mut file));
         for number in 1.. {
             line.clear();
-            match lines.by_ref().take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line)? as u64 {
+            match lines
+                .by_ref()
+                .take(MAX_LINE_BYTES + 1)
+                .read_until(b'\n', &mut line)? as u64
+            {
                 0 => break,
                 1..=MAX_LINE_BYTES => {}
                 _ => return Err(io::Error::other(format!("line {number} has over 2 MiB"))),
@@ -47,7 +57,8 @@ impl List {
                 && let Err(reason) = list.add(&String::from_utf8_lossy(&line), number, status)
             {
                 list.faults += 1;
-                list.first_fault.get_or_insert_with(|| format!("line {number}: {reason}"));
+                list.first_fault
+                    .get_or_insert_with(|| format!("line {number}: {reason}"));
             }
         }
         if file.limit() == 0 {
@@ -58,18 +69,29 @@ impl List {
 
     /// A rule with a faulty hint still applies.
     fn add(&mut self, text: &str, line: u32, status: u16) -> Result<(), String> {
-        let mut words =
-            text.trim_start_matches('\u{feff}').split_whitespace().take_while(|word| !word.starts_with('#'));
-        let Some(item) = words.next() else { return Ok(()) };
+        let mut words = text
+            .trim_start_matches('\u{feff}')
+            .split_whitespace()
+            .take_while(|word| !word.starts_with('#'));
+        let Some(item) = words.next() else {
+            return Ok(());
+        };
         let hinted = words.try_fold(status, |status, hint| match hint.split_once([':', '=']) {
             Some((STATUS_HINT, value)) => header::parse_status(value),
             Some(_) => Ok(status),
-            None => Err("only hints such as name:value may follow a rule; a space in a path is %20".into()),
+            None => Err(
+                "only hints such as name:value may follow a rule; a space in a path is %20".into(),
+            ),
         });
         // Kubo also takes the signs of the format's drafts.
         let (item, action) = match item.strip_prefix(['!', '+', '-']) {
             Some(item) => (item, Action::Allow),
-            None => (item, Action::Deny { status: *hinted.as_ref().unwrap_or(&status) }),
+            None => (
+                item,
+                Action::Deny {
+                    status: *hinted.as_ref().unwrap_or(&status),
+                },
+            ),
         };
         self.rules.add(item, Rule { line, action })?;
         self.count += 1;
@@ -80,9 +102,13 @@ impl List {
 /// The number of lines up to and with `---`, and the status that they set.
 fn read_header(start: &[u8]) -> io::Result<(usize, u16)> {
     let start = String::from_utf8_lossy(start);
-    let Some(end) = start.lines().position(|line| line.trim() == "---") else { return Ok((0, DEFAULT_STATUS)) };
+    let Some(end) = start.lines().position(|line| line.trim() == "---") else {
+        return Ok((0, DEFAULT_STATUS));
+    };
     let status = header::parse(&start.split_inclusive('\n').take(end).collect::<String>())
-        .map_err(|reason| io::Error::other(format!("the header, above '---', is unusable: {reason}")))?;
+        .map_err(|reason| {
+            io::Error::other(format!("the header, above '---', is unusable: {reason}"))
+        })?;
     Ok((end + 1, status))
 }
 
@@ -91,6 +117,9 @@ fn read_header(start: &[u8]) -> io::Result<(usize, u16)> {
 pub(crate) fn fuzz(data: &[u8]) {
     let query = super::rules::Query::new(super::Root::Domain("a.example"), "b");
     if let Ok(list) = List::read(data.chain(&b"\n!/ipns/a.example/b\n"[..])) {
-        assert_eq!(list.rules.last_match(&query).map(|rule| rule.action), Some(Action::Allow));
+        assert_eq!(
+            list.rules.last_match(&query).map(|rule| rule.action),
+            Some(Action::Allow)
+        );
     }
 }

@@ -77,10 +77,20 @@ struct Inner {
 
 impl DenyList {
     /// Reads the `*.deny` files of `folders`, which need not exist, and follows their changes until `tasks` stop.
-    pub(crate) async fn watch(folders: Vec<PathBuf>, tasks: &Tasks) -> Result<DenyList, Unreadable> {
-        let lists = DenyList(Arc::new(Inner { folders, ..Inner::default() }));
+    pub(crate) async fn watch(
+        folders: Vec<PathBuf>,
+        tasks: &Tasks,
+    ) -> Result<DenyList, Unreadable> {
+        let lists = DenyList(Arc::new(Inner {
+            folders,
+            ..Inner::default()
+        }));
         lists.reload().await;
-        if let Some((reason, file)) = lists.files().into_iter().find_map(|file| Some((file.error?, file.path))) {
+        if let Some((reason, file)) = lists
+            .files()
+            .into_iter()
+            .find_map(|file| Some((file.error?, file.path)))
+        {
             return Err(Unreadable { file, reason });
         }
         let watched = lists.clone();
@@ -131,7 +141,13 @@ impl DenyList {
             return Ok(());
         }
         let path = rules::clean_path(segments.iter().flat_map(|segment| segment.split('/')));
-        let of_root = || if path.is_empty() { None } else { self.action(root, "") };
+        let of_root = || {
+            if path.is_empty() {
+                None
+            } else {
+                self.action(root, "")
+            }
+        };
         match self.action(root, &path).or_else(of_root) {
             Some(Action::Deny { status }) => Err(Denied { status }),
             Some(Action::Allow) | None => Ok(()),

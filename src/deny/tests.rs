@@ -26,8 +26,14 @@ async fn list(text: impl AsRef<[u8]>) -> Result<DenyList, Unreadable> {
 fn status(lists: &DenyList, path: &str) -> u16 {
     let parts: Vec<String> = path.split('/').map(Into::into).collect();
     let (cid, key) = (cid::parse(&parts[0]), parts[0].parse());
-    let root = cid.as_ref().map(Root::Cid).or(key.as_ref().map(Root::Key)).unwrap_or(Root::Domain(&parts[0]));
-    lists.check(root, &parts[1..]).map_or_else(|denied| denied.status(), |()| 200)
+    let root = cid
+        .as_ref()
+        .map(Root::Cid)
+        .or(key.as_ref().map(Root::Key))
+        .unwrap_or(Root::Domain(&parts[0]));
+    lists
+        .check(root, &parts[1..])
+        .map_or_else(|denied| denied.status(), |()| 200)
 }
 
 async fn expect(rules: &str, denied: &[&str], allowed: &[&str]) {
@@ -35,7 +41,11 @@ async fn expect(rules: &str, denied: &[&str], allowed: &[&str]) {
     assert_eq!(lists.files()[0].faults(), None);
     for (paths, wanted) in [(denied, 410), (allowed, 200)] {
         for path in paths {
-            assert_eq!(status(&lists, &path.replace("CID", V0)), wanted, "{path} under {rules}");
+            assert_eq!(
+                status(&lists, &path.replace("CID", V0)),
+                wanted,
+                "{path} under {rules}"
+            );
         }
     }
 }
@@ -44,13 +54,38 @@ async fn expect(rules: &str, denied: &[&str], allowed: &[&str]) {
 async fn paths_match_in_every_spelling() {
     expect("/ipfs/CID", &[PB, RAW, V0, "CID/below"], &["a.example"]).await;
     expect("/ipfs/CID/*", &["CID", "CID/a/b"], &[]).await;
-    expect("/ipfs/CID/a%20b/c+d/", &["CID/a b/c+d", "CID//a b/c+d/"], &["CID", "CID/a b", "CID/a b/c+d/e"]).await;
-    expect("/ipfs/CID/ab/*", &["CID/ab", "CID/abc", "CID/ab/c"], &["CID", "CID/a", "CID/x/ab"]).await;
+    expect(
+        "/ipfs/CID/a%20b/c+d/",
+        &["CID/a b/c+d", "CID//a b/c+d/"],
+        &["CID", "CID/a b", "CID/a b/c+d/e"],
+    )
+    .await;
+    expect(
+        "/ipfs/CID/ab/*",
+        &["CID/ab", "CID/abc", "CID/ab/c"],
+        &["CID", "CID/a", "CID/x/ab"],
+    )
+    .await;
     expect("/ipfs/CID/a%2A", &["CID/a*"], &["CID/ab"]).await;
-    expect("/ipns/My-Site.example.", &["my-site.EXAMPLE", "my--site-example/a"], &["www.my-site.example"]).await;
-    expect("/ipns/bücher.example/a*", &["xn--bcher-kva.example/ab"], &["xn--bcher-kva.example"]).await;
+    expect(
+        "/ipns/My-Site.example.",
+        &["my-site.EXAMPLE", "my--site-example/a"],
+        &["www.my-site.example"],
+    )
+    .await;
+    expect(
+        "/ipns/bücher.example/a*",
+        &["xn--bcher-kva.example/ab"],
+        &["xn--bcher-kva.example"],
+    )
+    .await;
     let key = "/ipns/k51qzi5uqu5dhmzyv3zac033i7rl9hkgczxyl81lwoukda2htteop7d3x0y1mf";
-    expect(key, &["12D3KooWDkNqEJNmreF3NYYFK1ws7Ra2fuW6cHBTu567SPV3LdYA"], &[]).await;
+    expect(
+        key,
+        &["12D3KooWDkNqEJNmreF3NYYFK1ws7Ra2fuW6cHBTu567SPV3LdYA"],
+        &[],
+    )
+    .await;
     for empty in ["bafkqaaa", "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"] {
         expect(&format!("/ipfs/{empty}"), &[], &[empty]).await;
     }
@@ -61,13 +96,33 @@ async fn double_hashes_match() {
     let legacy = "bafybeiefwqslmf6zyyrxodaxx4vwqircuxpza5ri45ws3y5a62ypxti42e";
     let blake3 = "bafyb4ieqht3b2rssdmc7sjv2cy2gfdilxkfh7623nvndziyqnawkmo266a";
     for (hash, path) in [
-        ("QmX9dhRcQcKUw3Ws8485T5a9dtjrSCQaUAHnG4iK9i4ceM", "QmVTF1yEejXd9iMgoRTFDxBv7HAz9kuZcQNBzHrceuK9HR"),
-        ("gW813G35CnLsy7gRYYHuf63hrz71U1xoLFDVeV7actx6oX", &format!("{blake3}/path")),
-        ("d9d295bde21f422d471a90f2a37ec53049fdf3e5fa3ee2e8f20e10003da429e7", legacy),
-        ("3f8b9febd851873b3774b937cce126910699ceac56e72e64b866f8e258d09572", &format!("{legacy}/path")),
-        ("c555c4de78827ba42527dd3dc5398db38d6c0a8c345a88e0158b2d100f317e50", "bad-domain-name.tld"),
+        (
+            "QmX9dhRcQcKUw3Ws8485T5a9dtjrSCQaUAHnG4iK9i4ceM",
+            "QmVTF1yEejXd9iMgoRTFDxBv7HAz9kuZcQNBzHrceuK9HR",
+        ),
+        (
+            "gW813G35CnLsy7gRYYHuf63hrz71U1xoLFDVeV7actx6oX",
+            &format!("{blake3}/path"),
+        ),
+        (
+            "d9d295bde21f422d471a90f2a37ec53049fdf3e5fa3ee2e8f20e10003da429e7",
+            legacy,
+        ),
+        (
+            "3f8b9febd851873b3774b937cce126910699ceac56e72e64b866f8e258d09572",
+            &format!("{legacy}/path"),
+        ),
+        (
+            "c555c4de78827ba42527dd3dc5398db38d6c0a8c345a88e0158b2d100f317e50",
+            "bad-domain-name.tld",
+        ),
     ] {
-        expect(&format!("//{hash}"), &[path], &[PB, blake3, &format!("{path}2")]).await;
+        expect(
+            &format!("//{hash}"),
+            &[path],
+            &[PB, blake3, &format!("{path}2")],
+        )
+        .await;
         let namespace = if path.contains('.') { "ipns" } else { "ipfs" };
         expect(&format!("//{hash}\n!/{namespace}/{path}"), &[], &[path]).await;
         expect(&format!("/{namespace}/{path}\n!//{hash}"), &[], &[path]).await;
@@ -76,17 +131,29 @@ async fn double_hashes_match() {
 
 #[tokio::test]
 async fn the_last_rule_decides_and_hints_set_the_status() {
-    expect("!/ipfs/CID/a1\n/ipfs/CID/a*\n!/ipfs/CID/a2", &["CID/a1", "CID/a3"], &["CID/a2"]).await;
+    expect(
+        "!/ipfs/CID/a1\n/ipfs/CID/a*\n!/ipfs/CID/a2",
+        &["CID/a1", "CID/a3"],
+        &["CID/a2"],
+    )
+    .await;
     expect("# only a comment\n---\n/ipfs/CID", &["CID"], &[]).await;
     let text = "\u{feff}own: [{version: 2}]\r\nversion: 1\r\nhints:\r\n  gateway_status: 451\r\n---\r\n\
                 /ipns/a.example why:law # note\r\n\r\n  /ipns/b.example gateway_status:404";
     let lists = list(text).await.unwrap();
-    assert_eq!(["a.example", "b.example"].map(|name| status(&lists, name)), [451, 404]);
+    assert_eq!(
+        ["a.example", "b.example"].map(|name| status(&lists, name)),
+        [451, 404]
+    );
 }
 
 #[tokio::test]
 async fn faulty_lines_are_reported_and_faulty_files_refused() {
-    let lists = list(format!("---\n{PB}\n/ipfs/x\n//12\n/ipns/*.a\n/ipns/a.example/b c\n/ipfs/{PB}")).await.unwrap();
+    let lists = list(format!(
+        "---\n{PB}\n/ipfs/x\n//12\n/ipns/*.a\n/ipns/a.example/b c\n/ipfs/{PB}"
+    ))
+    .await
+    .unwrap();
     assert_eq!(
         lists.files()[0].faults().unwrap(),
         "line 2: a rule begins with /ipfs/, /ipns/ or // (5 lines are faulty)"
@@ -119,7 +186,8 @@ async fn changes_apply_and_a_damaged_list_keeps_its_rules() {
         ("b.deny", Some(""), 200),
     ] {
         let path = folder.path().join(name);
-        text.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        text.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text))
+            .unwrap();
         lists.reload().await;
         assert_eq!(status(&lists, "a.example"), wanted, "{name}: {text:?}");
     }

@@ -16,7 +16,12 @@ pub struct Encoded {
 
 impl From<Event> for Encoded {
     fn from(event: Event) -> Self {
-        Encoded { id: event.id, json: serde_json::to_string(&event).expect("plain data becomes JSON").into() }
+        Encoded {
+            id: event.id,
+            json: serde_json::to_string(&event)
+                .expect("plain data becomes JSON")
+                .into(),
+        }
     }
 }
 
@@ -55,7 +60,11 @@ impl Backlog {
 
     fn after(last_id: u64) -> Self {
         Backlog {
-            rings: Topic::ALL.map(|_| Ring { events: VecDeque::new(), dropped: 0, complete_after: last_id }),
+            rings: Topic::ALL.map(|_| Ring {
+                events: VecDeque::new(),
+                dropped: 0,
+                complete_after: last_id,
+            }),
             last_id,
         }
     }
@@ -73,7 +82,8 @@ impl Backlog {
             (ring.dropped, ring.complete_after) = (ring.dropped + 1, oldest.id);
         }
         self.last_id += 1;
-        ring.events.push_back(notice.at(self.last_id, now_ms).into());
+        ring.events
+            .push_back(notice.at(self.last_id, now_ms).into());
     }
 
     /// The position `after` an id, or else at the end.
@@ -85,7 +95,14 @@ impl Backlog {
             let behind = ring.dropped + ring.events.partition_point(|event| event.id <= id) as u64;
             (topic, (id >= ring.complete_after).then_some(behind))
         };
-        Position { id, read: Topic::ALL.into_iter().filter(|topic| topics.contains(topic)).map(read).collect() }
+        Position {
+            id,
+            read: Topic::ALL
+                .into_iter()
+                .filter(|topic| topics.contains(topic))
+                .map(read)
+                .collect(),
+        }
     }
 
     /// The next event at a position, which it advances.
@@ -95,8 +112,16 @@ impl Backlog {
             let ring = &self.rings[*topic as usize];
             if *read < Some(ring.dropped) {
                 let count = read.replace(ring.dropped).map(|read| ring.dropped - read);
-                let why = if count.is_some() { "this reader was too slow" } else { "they are no longer kept" };
-                return Some(Notice::missed(*topic, count, why).at(position.id, now_ms).into());
+                let why = if count.is_some() {
+                    "this reader was too slow"
+                } else {
+                    "they are no longer kept"
+                };
+                return Some(
+                    Notice::missed(*topic, count, why)
+                        .at(position.id, now_ms)
+                        .into(),
+                );
             }
             if let Some(read) = read
                 && let Some(event) = ring.events.get((*read - ring.dropped) as usize)

@@ -19,7 +19,14 @@ pub enum Topic {
 }
 
 impl Topic {
-    pub const ALL: [Topic; 6] = [Topic::Peers, Topic::Members, Topic::Pins, Topic::Tasks, Topic::Alerts, Topic::Jobs];
+    pub const ALL: [Topic; 6] = [
+        Topic::Peers,
+        Topic::Members,
+        Topic::Pins,
+        Topic::Tasks,
+        Topic::Alerts,
+        Topic::Jobs,
+    ];
     pub const NAMES: [&str; 6] = ["peers", "members", "pins", "tasks", "alerts", "jobs"];
 
     pub fn name(self) -> &'static str {
@@ -32,7 +39,12 @@ impl FromStr for Topic {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let found = Topic::ALL.into_iter().find(|topic| topic.name() == name);
-        found.ok_or_else(|| format!("there are no events of '{name}'; use {}", Topic::NAMES.join(", ")))
+        found.ok_or_else(|| {
+            format!(
+                "there are no events of '{name}'; use {}",
+                Topic::NAMES.join(", ")
+            )
+        })
     }
 }
 
@@ -117,8 +129,18 @@ impl Notice {
             &data.name,
             &data.error,
         ];
-        let message = facts.into_iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ");
-        Notice { topic, kind: kind.into(), message, data }
+        let message = facts
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(" ");
+        Notice {
+            topic,
+            kind: kind.into(),
+            message,
+            data,
+        }
     }
 
     pub fn missed(topic: Topic, count: Option<u64>, why: &str) -> Self {
@@ -130,22 +152,44 @@ impl Notice {
             topic,
             kind: "missed".into(),
             message,
-            data: Details { topic: Some(topic), count, ..Details::default() },
+            data: Details {
+                topic: Some(topic),
+                count,
+                ..Details::default()
+            },
         }
     }
 
     pub fn at(self, id: u64, now_ms: u64) -> Event {
-        Event { id, time: timestamp(now_ms), kind: self.kind, message: self.message, data: self.data }
+        Event {
+            id,
+            time: timestamp(now_ms),
+            kind: self.kind,
+            message: self.message,
+            data: self.data,
+        }
     }
 }
 
 impl Event {
     pub(super) fn heartbeat(id: u64, now_ms: u64, interval_ms: u64) -> Self {
-        let data = Details { interval_ms: Some(interval_ms), ..Details::default() };
-        Event { id, time: timestamp(now_ms), kind: "heartbeat".into(), message: String::new(), data }
+        let data = Details {
+            interval_ms: Some(interval_ms),
+            ..Details::default()
+        };
+        Event {
+            id,
+            time: timestamp(now_ms),
+            kind: "heartbeat".into(),
+            message: String::new(),
+            data,
+        }
     }
 }
 
 fn timestamp(ms: u64) -> String {
-    format!("{:.3}", jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default())
+    format!(
+        "{:.3}",
+        jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default()
+    )
 }

@@ -37,7 +37,9 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub fn missed(why: &str) -> Vec<Notice> {
-    [Topic::Tasks, Topic::Pins, Topic::Jobs].map(|topic| Notice::missed(topic, None, why)).into()
+    [Topic::Tasks, Topic::Pins, Topic::Jobs]
+        .map(|topic| Notice::missed(topic, None, why))
+        .into()
 }
 
 pub fn notices(change: Change) -> Vec<Notice> {
@@ -48,23 +50,49 @@ pub fn notices(change: Change) -> Vec<Notice> {
             vec![Notice::new(
                 Topic::Jobs,
                 &format!("job.{state}"),
-                Details { job: Some(id), cid, ..Details::default() },
+                Details {
+                    job: Some(id),
+                    cid,
+                    ..Details::default()
+                },
             )]
         }
         Change::Pin { cid, pinned } => {
-            let kind = if pinned { "cluster_pin.added" } else { "cluster_pin.removed" };
-            vec![Notice::new(Topic::Pins, kind, Details { cid: Some(cid.to_string()), ..Details::default() })]
+            let kind = if pinned {
+                "cluster_pin.added"
+            } else {
+                "cluster_pin.removed"
+            };
+            vec![Notice::new(
+                Topic::Pins,
+                kind,
+                Details {
+                    cid: Some(cid.to_string()),
+                    ..Details::default()
+                },
+            )]
         }
-        Change::Task { id, state, worker, record } => {
+        Change::Task {
+            id,
+            state,
+            worker,
+            record,
+        } => {
             let (what, has_failed) = match (state, worker) {
                 (TaskState::Pending, None) => ("submitted", false),
                 (TaskState::Pending, Some(_)) => ("requeued", true),
                 _ => (state.as_str(), state == TaskState::Failed),
             };
-            let mut data =
-                Details { task: Some(id.to_string()), peer: worker.map(|peer| peer.to_string()), ..Details::default() };
+            let mut data = Details {
+                task: Some(id.to_string()),
+                peer: worker.map(|peer| peer.to_string()),
+                ..Details::default()
+            };
             if let Some(record) = record {
-                data.cid = record.result.filter(|_| state == TaskState::Completed).map(|cid| cid.to_string());
+                data.cid = record
+                    .result
+                    .filter(|_| state == TaskState::Completed)
+                    .map(|cid| cid.to_string());
                 data.error = record.error.filter(|_| has_failed);
                 data.kind = Some(record.spec.kind);
             }
@@ -78,9 +106,17 @@ pub async fn open(net: &Net, cluster: &Cluster, master: PeerId) -> Option<Stream
     request(net, master, &cluster.membership()?.certificate).await
 }
 
-pub(super) async fn request(net: &Net, master: PeerId, certificate: &Certificate) -> Option<Stream> {
+pub(super) async fn request(
+    net: &Net,
+    master: PeerId,
+    certificate: &Certificate,
+) -> Option<Stream> {
     let opening = async {
-        let (_, mut stream) = net.streams().open(master, &[PROTOCOL], Class::Bulk).await.ok()?;
+        let (_, mut stream) = net
+            .streams()
+            .open(master, &[PROTOCOL], Class::Bulk)
+            .await
+            .ok()?;
         frame::write(&mut stream, certificate).await.ok()?;
         receive(&mut stream).await.map(|_| stream)
     };
@@ -89,13 +125,20 @@ pub(super) async fn request(net: &Net, master: PeerId, certificate: &Certificate
 
 /// The next frame; `None` when the feed has ended.
 pub async fn receive(stream: &mut Stream) -> Option<Vec<Notice>> {
-    timeout(LIMIT, frame::read(stream, MAX_FRAME_BYTES)).await.ok()?.ok()?
+    timeout(LIMIT, frame::read(stream, MAX_FRAME_BYTES))
+        .await
+        .ok()?
+        .ok()?
 }
 
 /// Serves feeds whenever this node is a master.
 pub async fn serve(net: Net, cluster: Cluster) {
     let mut roles = cluster.watch_role();
-    while roles.wait_for(|role| *role == Some(Role::Master)).await.is_ok() {
+    while roles
+        .wait_for(|role| *role == Some(Role::Master))
+        .await
+        .is_ok()
+    {
         tokio::select! {
             _ = roles.changed() => {}
             () = accept(&net, &cluster) => return,
@@ -104,7 +147,9 @@ pub async fn serve(net: Net, cluster: Cluster) {
 }
 
 async fn accept(net: &Net, cluster: &Cluster) {
-    let mut inbound = net.streams().accept(&[PROTOCOL], Class::Bulk, MAX_HANDSHAKES);
+    let mut inbound = net
+        .streams()
+        .accept(&[PROTOCOL], Class::Bulk, MAX_HANDSHAKES);
     let (mut handshakes, mut latest) = (FuturesUnordered::new(), VecDeque::<AbortHandle>::new());
     let (mut feeds, mut members) = (FuturesUnordered::new(), HashMap::new());
     loop {
@@ -131,19 +176,31 @@ async fn accept(net: &Net, cluster: &Cluster) {
     }
 }
 
-async fn admit(cluster: &Cluster, peer: PeerId, mut stream: Stream) -> Option<(Certificate, Stream)> {
-    let certificate = frame::read(&mut stream, MAX_CERTIFICATE_BYTES).await.ok()??;
+async fn admit(
+    cluster: &Cluster,
+    peer: PeerId,
+    mut stream: Stream,
+) -> Option<(Certificate, Stream)> {
+    let certificate = frame::read(&mut stream, MAX_CERTIFICATE_BYTES)
+        .await
+        .ok()??;
     cluster.verify_member(peer, &certificate).await.ok()?;
     Some((certificate, stream))
 }
 
 /// Ends when the member is gone, too slow, or no member any more.
 async fn send(cluster: &Cluster, certificate: Certificate, mut stream: Stream) -> Option<()> {
-    let (mut changes, mut next) = (pin!(cluster.changes()?.ready_chunks(BATCH)), Vec::<Notice>::new());
+    let (mut changes, mut next) = (
+        pin!(cluster.changes()?.ready_chunks(BATCH)),
+        Vec::<Notice>::new(),
+    );
     let mut heartbeats = tokio::time::interval(HEARTBEAT);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        timeout(LIMIT, frame::write(&mut stream, &std::mem::take(&mut next))).await.ok()?.ok()?;
+        timeout(LIMIT, frame::write(&mut stream, &std::mem::take(&mut next)))
+            .await
+            .ok()?
+            .ok()?;
         tokio::select! {
             changes = changes.next() => next.extend(changes?.into_iter().flat_map(notices)),
             _ = heartbeats.tick() => cluster.verify_member(certificate.peer, &certificate).await.ok()?,
@@ -154,7 +211,13 @@ async fn send(cluster: &Cluster, certificate: Certificate, mut stream: Stream) -
 /// Fuzz target: whatever a master sends, each event is one line.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
-    for notice in crate::base::cbor::from_slice::<Vec<Notice>>(data, MAX_FRAME_BYTES).unwrap_or_default() {
-        assert!(!super::Encoded::from(notice.at(1, 0)).json.contains(['\r', '\n']));
+    for notice in
+        crate::base::cbor::from_slice::<Vec<Notice>>(data, MAX_FRAME_BYTES).unwrap_or_default()
+    {
+        assert!(
+            !super::Encoded::from(notice.at(1, 0))
+                .json
+                .contains(['\r', '\n'])
+        );
     }
 }

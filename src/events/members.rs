@@ -18,7 +18,16 @@ pub struct Members {
 
 pub fn notice(kind: &str, peer: &PeerId, role: Role, state: Option<&String>) -> Notice {
     let (peer, role) = (Some(peer.to_string()), Some(role.to_string()));
-    Notice::new(Topic::Members, kind, Details { peer, role, state: state.cloned(), ..Details::default() })
+    Notice::new(
+        Topic::Members,
+        kind,
+        Details {
+            peer,
+            role,
+            state: state.cloned(),
+            ..Details::default()
+        },
+    )
 }
 
 impl Members {
@@ -33,7 +42,11 @@ impl Members {
             }
             self.members.insert(member.peer, now);
         }
-        out.extend(earlier.iter().map(|(peer, (role, _))| notice("member.left", peer, *role, None)));
+        out.extend(
+            earlier
+                .iter()
+                .map(|(peer, (role, _))| notice("member.left", peer, *role, None)),
+        );
         if let Some(leader) = status.leader
             && self.leader.replace(leader) != Some(leader)
         {

@@ -87,7 +87,12 @@ impl Events {
     pub fn start(net: Net, pins: Pins, cluster: Cluster, tasks: &Tasks) -> Self {
         let events = Events::new(tasks);
         tasks.spawn("event feed", feed::serve(net.clone(), cluster.clone()));
-        let sources = Sources { events: events.clone(), net, pins, cluster };
+        let sources = Sources {
+            events: events.clone(),
+            net,
+            pins,
+            cluster,
+        };
         tasks.spawn("events", async move {
             loop {
                 sources.events.while_read(sources.run()).await;
@@ -129,7 +134,10 @@ impl Events {
         let unread = async {
             loop {
                 let _ = demand.wait_for(|demand| demand.readers == 0).await;
-                if tokio::time::timeout(LINGER, demand.changed()).await.is_err() && self.0.demand.send_if_modified(end)
+                if tokio::time::timeout(LINGER, demand.changed())
+                    .await
+                    .is_err()
+                    && self.0.demand.send_if_modified(end)
                 {
                     return;
                 }
@@ -147,8 +155,16 @@ impl Events {
 
     /// Reports that an alert of this node itself has opened or closed.
     pub fn own_alert(&self, kind: &'static str, name: &str, message: &str) {
-        let data = event::Details { name: Some(name.into()), ..Default::default() };
-        self.publish(Notice { topic: Topic::Alerts, kind: kind.into(), message: message.into(), data });
+        let data = event::Details {
+            name: Some(name.into()),
+            ..Default::default()
+        };
+        self.publish(Notice {
+            topic: Topic::Alerts,
+            kind: kind.into(),
+            message: message.into(),
+            data,
+        });
     }
 
     fn publish(&self, notice: Notice) {
@@ -158,6 +174,9 @@ impl Events {
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.0.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .backlog
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -44,7 +44,14 @@ fn of_peer(event: PeerEvent) -> Option<Notice> {
         PeerEvent::Disconnected(peer) => ("peer.disconnected", peer),
         PeerEvent::Identified(_) => return None,
     };
-    Some(Notice::new(Topic::Peers, kind, Details { peer: Some(peer.to_string()), ..Details::default() }))
+    Some(Notice::new(
+        Topic::Peers,
+        kind,
+        Details {
+            peer: Some(peer.to_string()),
+            ..Details::default()
+        },
+    ))
 }
 
 fn of_pin(event: PinEvent) -> Notice {
@@ -54,14 +61,24 @@ fn of_pin(event: PinEvent) -> Notice {
         PinEvent::CopyAdded(cid) => ("copy.added", cid, None),
         PinEvent::CopyRemoved(cid) => ("copy.removed", cid, None),
     };
-    Notice::new(Topic::Pins, kind, Details { cid: Some(cid.to_string()), name, ..Details::default() })
+    Notice::new(
+        Topic::Pins,
+        kind,
+        Details {
+            cid: Some(cid.to_string()),
+            name,
+            ..Details::default()
+        },
+    )
 }
 
 impl Sources {
     pub async fn run(&self) {
         let (starting, mut started) = mpsc::channel(1);
         let peers = self.forward(Topic::Peers, self.net.peers().subscribe(), of_peer);
-        let pins = self.forward(Topic::Pins, self.pins.subscribe(), |event| Some(of_pin(event)));
+        let pins = self.forward(Topic::Pins, self.pins.subscribe(), |event| {
+            Some(of_pin(event))
+        });
         let ready = async {
             started.recv().await;
             self.events.sources_are_ready();
@@ -69,27 +86,41 @@ impl Sources {
         tokio::join!(peers, pins, self.memberships(Some(starting)), ready);
     }
 
-    async fn forward<T: Clone>(&self, topic: Topic, mut from: broadcast::Receiver<T>, notice: fn(T) -> Option<Notice>) {
+    async fn forward<T: Clone>(
+        &self,
+        topic: Topic,
+        mut from: broadcast::Receiver<T>,
+        notice: fn(T) -> Option<Notice>,
+    ) {
         loop {
             match from.recv().await {
                 Ok(event) => self.publish(notice(event)),
-                Err(RecvError::Lagged(_)) => self.publish([Notice::missed(topic, None, "too many came at once")]),
+                Err(RecvError::Lagged(_)) => {
+                    self.publish([Notice::missed(topic, None, "too many came at once")])
+                }
                 Err(RecvError::Closed) => return,
             }
         }
     }
 
     fn publish(&self, notices: impl IntoIterator<Item = Notice>) {
-        notices.into_iter().for_each(|notice| self.events.publish(notice));
+        notices
+            .into_iter()
+            .for_each(|notice| self.events.publish(notice));
     }
 
     async fn memberships(&self, mut starting: Starting) {
         let mut roles = self.cluster.watch_role();
         loop {
-            let (role, starting, changed) = (*roles.borrow_and_update(), starting.take(), Notify::new());
+            let (role, starting, changed) =
+                (*roles.borrow_and_update(), starting.take(), Notify::new());
             let watching = async {
                 let [log, members, alerts] = [starting.clone(), starting.clone(), starting];
-                let all = future::join3(self.log(log, &changed), self.members(members, &changed), self.alerts(alerts));
+                let all = future::join3(
+                    self.log(log, &changed),
+                    self.members(members, &changed),
+                    self.alerts(alerts),
+                );
                 future::OptionFuture::from(role.map(|_| all)).await;
                 future::pending().await
             };
@@ -97,7 +128,9 @@ impl Sources {
                 next = roles.changed() => if next.is_err() { return },
                 () = watching => {}
             }
-            self.publish(role.map(|role| members::notice("member.left", &self.net.local_peer(), role, None)));
+            self.publish(
+                role.map(|role| members::notice("member.left", &self.net.local_peer(), role, None)),
+            );
         }
     }
 
@@ -117,7 +150,9 @@ impl Sources {
         let (began, mut is_interrupted) = (time::now(), false);
         loop {
             for master in self.cluster.master_peers() {
-                let Some(mut stream) = feed::open(&self.net, &self.cluster, master).await else { continue };
+                let Some(mut stream) = feed::open(&self.net, &self.cluster, master).await else {
+                    continue;
+                };
                 if is_interrupted || began.elapsed() >= START_LIMIT {
                     self.publish(feed::missed("a master sends them again from now on"));
                 }
@@ -145,7 +180,11 @@ impl Sources {
                 match starting.take() {
                     None => self.publish(notices),
                     Some(_) if began.elapsed() < START_LIMIT => {}
-                    Some(_) => self.publish([Notice::missed(Topic::Members, None, "no master has answered until now")]),
+                    Some(_) => self.publish([Notice::missed(
+                        Topic::Members,
+                        None,
+                        "no master has answered until now",
+                    )]),
                 }
                 tokio::time::sleep(rest).await;
             }
@@ -154,7 +193,9 @@ impl Sources {
     }
 
     async fn alerts(&self, mut starting: Starting) {
-        let Ok(events) = self.cluster.alert_events() else { return };
+        let Ok(events) = self.cluster.alert_events() else {
+            return;
+        };
         let mut events = pin!(events);
         while let Some(event) = events.next().await {
             let (kind, alert) = match event {
@@ -166,9 +207,17 @@ impl Sources {
                 AlertEvent::Opened(alert) => ("alert.opened", alert),
                 AlertEvent::Closed(alert) => ("alert.closed", alert),
             };
-            let data =
-                Details { name: Some(alert.name), peer: alert.peer.map(|peer| peer.to_string()), ..Details::default() };
-            self.publish([Notice { topic: Topic::Alerts, kind: kind.into(), message: alert.message, data }]);
+            let data = Details {
+                name: Some(alert.name),
+                peer: alert.peer.map(|peer| peer.to_string()),
+                ..Details::default()
+            };
+            self.publish([Notice {
+                topic: Topic::Alerts,
+                kind: kind.into(),
+                message: alert.message,
+                data,
+            }]);
         }
     }
 }

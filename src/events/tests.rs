@@ -43,19 +43,29 @@ async fn subscribe(events: &Events, topics: &[Topic], after: Option<u64>) -> Rea
 #[tokio::test(start_paused = true)]
 async fn a_slow_reader_is_told_what_it_missed_and_others_miss_nothing() {
     let events = hub();
-    let (mut slow, mut fast) = (subscribe(&events, &[], None).await, subscribe(&events, &[Topic::Tasks], None).await);
+    let (mut slow, mut fast) = (
+        subscribe(&events, &[], None).await,
+        subscribe(&events, &[Topic::Tasks], None).await,
+    );
     publish(&events, Topic::Alerts, "rare");
     for number in 0..KEPT + 7 {
         publish(&events, Topic::Tasks, number);
         assert_eq!(next(&mut fast).await.kind, number.to_string());
     }
     let missed = next(&mut slow).await;
-    assert_eq!((&*missed.kind, missed.data.topic, missed.data.count), ("missed", Some(Topic::Tasks), Some(7)));
+    assert_eq!(
+        (&*missed.kind, missed.data.topic, missed.data.count),
+        ("missed", Some(Topic::Tasks), Some(7))
+    );
     assert_eq!(next(&mut slow).await.kind, "rare");
     for number in 7..KEPT + 7 {
         assert_eq!(next(&mut slow).await.kind, number.to_string());
     }
-    assert!(tokio::time::timeout(HEARTBEAT / 2, slow.next()).await.is_err());
+    assert!(
+        tokio::time::timeout(HEARTBEAT / 2, slow.next())
+            .await
+            .is_err()
+    );
     assert_eq!(next(&mut slow).await.kind, "heartbeat");
     events.0.tasks.stop();
     assert!(slow.next().await.is_none());
@@ -74,14 +84,20 @@ async fn a_reader_resumes_or_is_told_that_it_cannot() {
     assert!(!events.0.demand.borrow().is_met, "the sources have stopped");
     for after in [resumed.id, 0, u64::MAX] {
         let missed = next(&mut subscribe(&events, &[Topic::Pins], Some(after)).await).await;
-        assert_eq!((&*missed.kind, missed.data.count), ("missed", None), "{after}");
+        assert_eq!(
+            (&*missed.kind, missed.data.count),
+            ("missed", None),
+            "{after}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn readers_are_limited() {
     let events = hub();
-    let mut readers: Vec<_> = (0..MAX_READERS).map(|_| Reader::new(events.clone(), &[], None, HEARTBEAT)).collect();
+    let mut readers: Vec<_> = (0..MAX_READERS)
+        .map(|_| Reader::new(events.clone(), &[], None, HEARTBEAT))
+        .collect();
     assert!(events.subscribe(&[], None, HEARTBEAT).await.is_err());
     readers.pop();
     assert!(events.subscribe(&[], None, HEARTBEAT).await.is_ok());
@@ -94,9 +110,19 @@ struct Node {
 
 async fn start(folder: &tempfile::TempDir, tasks: &Tasks) -> Node {
     let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
-    let net =
-        Net::start(NetOptions::new(repo.keypair().clone()), Arc::new(MemoryDhtStore::default()), tasks).await.unwrap();
-    let options = ClusterOptions { repo, net: net.clone(), data: Arc::new(NoData), timing: Timing::default() };
+    let net = Net::start(
+        NetOptions::new(repo.keypair().clone()),
+        Arc::new(MemoryDhtStore::default()),
+        tasks,
+    )
+    .await
+    .unwrap();
+    let options = ClusterOptions {
+        repo,
+        net: net.clone(),
+        data: Arc::new(NoData),
+        timing: Timing::default(),
+    };
     let cluster = Cluster::start(options, tasks).await.unwrap();
     tasks.spawn("feed", feed::serve(net.clone(), cluster.clone()));
     Node { net, cluster }
@@ -105,16 +131,42 @@ async fn start(folder: &tempfile::TempDir, tasks: &Tasks) -> Node {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_feeds_members_only_and_only_until_they_leave() {
     let (folders, tasks) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Tasks::new());
-    let (master, member) = (&start(&folders[0], &tasks).await, &start(&folders[1], &tasks).await);
+    let (master, member) = (
+        &start(&folders[0], &tasks).await,
+        &start(&folders[1], &tasks).await,
+    );
     master.cluster.init().await.unwrap();
-    let token = master.cluster.token_create(Role::Worker, LINGER * 10).await.unwrap();
-    member.cluster.join(master.net.peers().listen_addrs(), &token, Role::Worker).await.unwrap();
-    let [of_master, own] = [master, member].map(|node| node.cluster.membership().unwrap().certificate);
+    let token = master
+        .cluster
+        .token_create(Role::Worker, LINGER * 10)
+        .await
+        .unwrap();
+    member
+        .cluster
+        .join(master.net.peers().listen_addrs(), &token, Role::Worker)
+        .await
+        .unwrap();
+    let [of_master, own] =
+        [master, member].map(|node| node.cluster.membership().unwrap().certificate);
 
-    let mut stream = feed::request(&member.net, of_master.peer, &own).await.unwrap();
-    assert!(feed::request(&member.net, of_master.peer, &of_master).await.is_none());
+    let mut stream = feed::request(&member.net, of_master.peer, &own)
+        .await
+        .unwrap();
+    assert!(
+        feed::request(&member.net, of_master.peer, &of_master)
+            .await
+            .is_none()
+    );
     member.cluster.leave(true).await.unwrap();
-    tokio::time::timeout(LINGER, async { while feed::receive(&mut stream).await.is_some() {} }).await.unwrap();
-    assert!(feed::request(&member.net, of_master.peer, &own).await.is_none());
+    tokio::time::timeout(LINGER, async {
+        while feed::receive(&mut stream).await.is_some() {}
+    })
+    .await
+    .unwrap();
+    assert!(
+        feed::request(&member.net, of_master.peer, &own)
+            .await
+            .is_none()
+    );
     tasks.shutdown(LINGER).await;
 }

@@ -14,7 +14,10 @@ use crate::{
 impl Exchange {
     /// The same service, whose sessions ask outsiders too, and so reveal their CIDs.
     pub(crate) fn with_outside(&self) -> Exchange {
-        Exchange { inner: self.inner.clone(), asks_outside: true }
+        Exchange {
+            inner: self.inner.clone(),
+            asks_outside: true,
+        }
     }
 }
 

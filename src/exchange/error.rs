@@ -27,7 +27,9 @@ pub enum ExchangeError {
         waited: Duration,
     },
     /// The block is larger than the limit.
-    #[error("{cid} is a block of {bytes} bytes, and blocks of over {MAX_BLOCK_BYTES} bytes are not accepted")]
+    #[error(
+        "{cid} is a block of {bytes} bytes, and blocks of over {MAX_BLOCK_BYTES} bytes are not accepted"
+    )]
     TooLarge {
         /// The wanted block.
         cid: Box<Cid>,

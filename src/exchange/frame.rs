@@ -23,7 +23,11 @@ pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Op
     for n in 0..4 {
         let mut byte = [0u8];
         if io.read(&mut byte).await? == 0 {
-            return if n == 0 { Ok(None) } else { Err(std::io::ErrorKind::UnexpectedEof.into()) };
+            return if n == 0 {
+                Ok(None)
+            } else {
+                Err(std::io::ErrorKind::UnexpectedEof.into())
+            };
         }
         value |= usize::from(byte[0] & 0x7f) << (7 * n);
         if byte[0] & 0x80 == 0 {
@@ -33,7 +37,9 @@ pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Op
             return Ok(Some(value));
         }
     }
-    Err(invalid(format!("a message's length has more than four bytes; the limit is {MAX_MESSAGE_BYTES}")))
+    Err(invalid(format!(
+        "a message's length has more than four bytes; the limit is {MAX_MESSAGE_BYTES}"
+    )))
 }
 
 /// Reads a body of `length` bytes, without a timeout.
@@ -46,7 +52,11 @@ pub async fn read_body<R: AsyncRead + Unpin>(io: &mut R, length: usize) -> std::
 }
 
 /// Reads the next 128 KiB of a body of `length` bytes, or its rest.
-pub async fn read_step<R: AsyncRead + Unpin>(io: &mut R, body: &mut Vec<u8>, length: usize) -> std::io::Result<()> {
+pub async fn read_step<R: AsyncRead + Unpin>(
+    io: &mut R,
+    body: &mut Vec<u8>,
+    length: usize,
+) -> std::io::Result<()> {
     let start = body.len();
     if start == 0 {
         body.reserve_exact(length.min(8 * STEP_BYTES));
@@ -64,7 +74,11 @@ pub(super) struct Body {
 
 impl Body {
     pub(super) fn new(length: usize) -> Body {
-        Body { data: Vec::new(), received: 0, length }
+        Body {
+            data: Vec::new(),
+            received: 0,
+            length,
+        }
     }
 
     pub(super) fn received(&self) -> usize {
@@ -77,7 +91,11 @@ impl Body {
 
     /// The bytes of memory to reserve before the next read; 0 while the buffer has capacity.
     pub(super) fn needs(&self) -> usize {
-        if self.received < self.data.len() { 0 } else { STEP_BYTES.min(self.length - self.received) }
+        if self.received < self.data.len() {
+            0
+        } else {
+            STEP_BYTES.min(self.length - self.received)
+        }
     }
 
     /// Reads the available bytes; waits for at least one.
@@ -102,7 +120,10 @@ impl Body {
 }
 
 /// Writes segments one after another, without flushing.
-pub async fn write_segments<W: AsyncWrite + Unpin>(io: &mut W, segments: &[Bytes]) -> std::io::Result<()> {
+pub async fn write_segments<W: AsyncWrite + Unpin>(
+    io: &mut W,
+    segments: &[Bytes],
+) -> std::io::Result<()> {
     for segment in segments {
         io.write_all(segment).await?;
     }
@@ -124,8 +145,17 @@ mod tests {
         block_on(async {
             assert_eq!(read_length(&mut &[][..]).await.unwrap(), None);
             assert_eq!(read_length(&mut &[5][..]).await.unwrap(), Some(5));
-            assert_eq!(read_length(&mut &[0x80, 0x80, 0x80, 0x04][..]).await.unwrap(), Some(MAX_MESSAGE_BYTES));
-            for bad in [&[0x80][..], &[0x81, 0x80, 0x80, 0x04], &[0x80, 0x80, 0x80, 0x80, 0x01]] {
+            assert_eq!(
+                read_length(&mut &[0x80, 0x80, 0x80, 0x04][..])
+                    .await
+                    .unwrap(),
+                Some(MAX_MESSAGE_BYTES)
+            );
+            for bad in [
+                &[0x80][..],
+                &[0x81, 0x80, 0x80, 0x04],
+                &[0x80, 0x80, 0x80, 0x80, 0x01],
+            ] {
                 assert!(read_length(&mut &bad[..]).await.is_err(), "{bad:?}");
             }
             assert_eq!(read_body(&mut &b"hello"[..], 5).await.unwrap(), "hello");

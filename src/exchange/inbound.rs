@@ -47,7 +47,12 @@ const SYNC_EVERY: u64 = 16 * 1024 * 1024;
 
 /// Accepts inbound streams.
 pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbound>) {
-    while let Some(Inbound { peer, protocol, stream }) = incoming.recv().await {
+    while let Some(Inbound {
+        peer,
+        protocol,
+        stream,
+    }) = incoming.recv().await
+    {
         let Some(permit) = inner.inbound_limits.enter(peer) else {
             tracing::debug!(%peer, "too many inbound bitswap streams; the new one is closed");
             continue;
@@ -66,25 +71,52 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
     }
 }
 
-async fn read(inner: &Arc<Inner>, permit: &StreamPermit, version: Version, mut stream: Stream) -> std::io::Result<()> {
+async fn read(
+    inner: &Arc<Inner>,
+    permit: &StreamPermit,
+    version: Version,
+    mut stream: Stream,
+) -> std::io::Result<()> {
     loop {
         let length = match frame::read_length(&mut stream).await {
             Ok(Some(length)) => length,
             Ok(None) => return Ok(()),
             Err(error) => {
-                if let Some(TooLong { bytes }) = error.get_ref().and_then(|error| error.downcast_ref()) {
-                    inner.with_client(|client, now| client.too_long(permit.peer, *bytes as u64, now));
+                if let Some(TooLong { bytes }) =
+                    error.get_ref().and_then(|error| error.downcast_ref())
+                {
+                    inner.with_client(|client, now| {
+                        client.too_long(permit.peer, *bytes as u64, now)
+                    });
                 }
                 return Err(error);
             }
         };
-        let arrival = (length > SMALL_BYTES).then(|| ReceiveGuard::begin(inner, permit.peer, length));
+        let arrival =
+            (length > SMALL_BYTES).then(|| ReceiveGuard::begin(inner, permit.peer, length));
         let mut reservation = permit.reservation();
-        let body = read_body(inner, permit, &mut reservation, arrival.as_ref(), &mut stream, length).await?;
+        let body = read_body(
+            inner,
+            permit,
+            &mut reservation,
+            arrival.as_ref(),
+            &mut stream,
+            length,
+        )
+        .await?;
         let at = time::now();
         inner.counters.messages_received.fetch_add(1, Relaxed);
-        let message = decode_all(body).map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e))?;
-        handle(inner, permit.peer, version, message, at, (reservation, arrival)).await;
+        let message = decode_all(body)
+            .map_err(|e| std::io::Error::new(std::io::ErrorKind::InvalidData, e))?;
+        handle(
+            inner,
+            permit.peer,
+            version,
+            message,
+            at,
+            (reservation, arrival),
+        )
+        .await;
     }
 }
 
@@ -140,18 +172,31 @@ pub(super) struct ReceiveGuard {
 
 impl ReceiveGuard {
     pub(super) fn begin(inner: &Arc<Inner>, peer: PeerId, length: usize) -> ReceiveGuard {
-        let id = inner.fetching().client.message_started(&peer, length, time::now());
-        ReceiveGuard { inner: inner.clone(), peer, id }
+        let id = inner
+            .fetching()
+            .client
+            .message_started(&peer, length, time::now());
+        ReceiveGuard {
+            inner: inner.clone(),
+            peer,
+            id,
+        }
     }
 
     pub(super) fn progress(&self, received: usize, now: Instant) {
-        self.inner.fetching().client.message_progress(&self.peer, self.id, received, now);
+        self.inner
+            .fetching()
+            .client
+            .message_progress(&self.peer, self.id, received, now);
     }
 }
 
 impl Drop for ReceiveGuard {
     fn drop(&mut self) {
-        self.inner.fetching().client.message_ended(&self.peer, self.id);
+        self.inner
+            .fetching()
+            .client
+            .message_ended(&self.peer, self.id);
     }
 }
 
@@ -168,7 +213,11 @@ async fn handle(
         // Only the first presence of each CID counts, which bounds the work for a message that contradicts itself.
         let mut said = HashSet::new();
         inner.with_client(|client, now| {
-            for (cid, have) in message.presences.iter().filter(|(cid, _)| said.insert(*cid)) {
+            for (cid, have) in message
+                .presences
+                .iter()
+                .filter(|(cid, _)| said.insert(*cid))
+            {
                 client.presence(peer, cid, *have, now);
             }
         });
@@ -179,10 +228,18 @@ async fn handle(
     if message.blocks.is_empty() && oversized.is_empty() {
         return;
     }
-    let bytes: usize = message.blocks.iter().chain(&oversized).map(|b| b.data.len()).sum();
+    let bytes: usize = message
+        .blocks
+        .iter()
+        .chain(&oversized)
+        .map(|b| b.data.len())
+        .sum();
     if !inner.fetching().client.owes_anything(&peer) {
         // Without requests to this peer its blocks need no hashing.
-        inner.counters.unasked.add((message.blocks.len() + oversized.len()) as u64, bytes as u64);
+        inner.counters.unasked.add(
+            (message.blocks.len() + oversized.len()) as u64,
+            bytes as u64,
+        );
         inner.with_client(|client, now| client.charge(peer, bytes as u64, now));
         return;
     }
@@ -193,8 +250,15 @@ async fn handle(
     }
     let work = inner.clone();
     inner.tasks.spawn("bitswap blocks", async move {
-        let hashing = move || (hash(message.blocks), oversized.iter().map(|b| (b.cid(), b.data.len())).collect());
-        let Ok((hashed, oversized)) = crate::base::spawn_blocking(hashing).await else { return };
+        let hashing = move || {
+            (
+                hash(message.blocks),
+                oversized.iter().map(|b| (b.cid(), b.data.len())).collect(),
+            )
+        };
+        let Ok((hashed, oversized)) = crate::base::spawn_blocking(hashing).await else {
+            return;
+        };
         refuse_large(&work, peer, oversized);
         take_blocks(&work, peer, hashed, at).await;
         drop(held);
@@ -202,7 +266,11 @@ async fn handle(
 }
 
 /// Handles blocks over the size limit. A requested one ends the fetch and is not charged to the peer.
-fn refuse_large(inner: &Arc<Inner>, peer: PeerId, oversized: Vec<(Result<Cid, BlockError>, usize)>) {
+fn refuse_large(
+    inner: &Arc<Inner>,
+    peer: PeerId,
+    oversized: Vec<(Result<Cid, BlockError>, usize)>,
+) {
     for (cid, bytes) in oversized {
         let judged = inner.with_client(|client, now| match &cid {
             Ok(cid) => client.inspect(peer, cid, bytes, now),
@@ -214,7 +282,10 @@ fn refuse_large(inner: &Arc<Inner>, peer: PeerId, oversized: Vec<(Result<Cid, Bl
         match judged {
             Verdict::Wanted(cid) => {
                 tracing::info!(%peer, %cid, bytes, "a wanted block is too large to be accepted");
-                let error = ExchangeError::TooLarge { cid: Box::new(cid), bytes: bytes as u64 };
+                let error = ExchangeError::TooLarge {
+                    cid: Box::new(cid),
+                    bytes: bytes as u64,
+                };
                 inner.end_waiting(&cid, Err(error));
             }
             Verdict::Late => {}
@@ -224,15 +295,29 @@ fn refuse_large(inner: &Arc<Inner>, peer: PeerId, oversized: Vec<(Result<Cid, Bl
 }
 
 /// Looks up the sizes of wanted blocks in the store and passes the wantlist to the server.
-async fn take_wants(inner: &Arc<Inner>, peer: PeerId, version: Version, full: bool, entries: Vec<WantlistEntry>) {
+async fn take_wants(
+    inner: &Arc<Inner>,
+    peer: PeerId,
+    version: Version,
+    full: bool,
+    entries: Vec<WantlistEntry>,
+) {
     let before = inner.stored_blocks.load(Acquire);
     let is_served = inner.serves(&peer);
     let mut asked = Vec::with_capacity(entries.len());
     for entry in entries {
-        let size = if entry.cancel || !is_served { None } else { inner.served_size(&entry.cid).await };
+        let size = if entry.cancel || !is_served {
+            None
+        } else {
+            inner.served_size(&entry.cid).await
+        };
         asked.push(SizedEntry { entry, size });
     }
-    let missing: Vec<Cid> = asked.iter().filter(|a| a.size.is_none() && !a.entry.cancel).map(|a| a.entry.cid).collect();
+    let missing: Vec<Cid> = asked
+        .iter()
+        .filter(|a| a.size.is_none() && !a.entry.cancel)
+        .map(|a| a.entry.cid)
+        .collect();
     inner.server().wants(peer, version, full, asked);
     if inner.serves(&peer) && (!is_served || inner.stored_blocks.load(Acquire) != before) {
         for cid in missing {
@@ -253,7 +338,10 @@ pub(super) struct Hashed {
 impl Hashed {
     pub(super) fn of(block: Block) -> Hashed {
         let (bytes, links) = (block.data().len(), links(&block));
-        Hashed { block: Some((block, links)), bytes }
+        Hashed {
+            block: Some((block, links)),
+            bytes,
+        }
     }
 }
 
@@ -272,7 +360,12 @@ fn links(block: &Block) -> Option<Vec<Cid>> {
 }
 
 /// Checks hashed blocks against the wantlist, stores the wanted ones and delivers them to waiting sessions.
-pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: Instant) {
+pub(super) async fn take_blocks(
+    inner: &Arc<Inner>,
+    peer: PeerId,
+    hashed: Vec<Hashed>,
+    at: Instant,
+) {
     let mut wanted: HashMap<Cid, (Block, Option<Vec<Cid>>)> = HashMap::new();
     let mut storing: Vec<Cid> = Vec::new();
     inner.with_client(|client, now| {
@@ -298,7 +391,10 @@ pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Ha
     if wanted.is_empty() {
         return;
     }
-    inner.fetching().storing.extend(storing.iter().map(|cid| *cid.hash()));
+    inner
+        .fetching()
+        .storing
+        .extend(storing.iter().map(|cid| *cid.hash()));
     let mut blocks = Vec::with_capacity(wanted.len());
     let mut data: Vec<(Cid, Bytes)> = Vec::with_capacity(wanted.len());
     for (cid, mut new) in wanted {
@@ -327,7 +423,9 @@ pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Ha
     match inner.blocks.put_fetched(blocks).await {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.
-        Err(error @ StoreError::Limit { .. }) => tracing::debug!(%error, "fetched blocks are not stored"),
+        Err(error @ StoreError::Limit { .. }) => {
+            tracing::debug!(%error, "fetched blocks are not stored")
+        }
         Err(error) => tracing::error!(%error, "fetched blocks could not be stored"),
     }
     let (count, bytes) = (data.len(), data.iter().map(|(_, d)| d.len() as u64).sum());
@@ -336,7 +434,10 @@ pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Ha
     if inner.fetched_bytes.fetch_add(bytes, Relaxed) % SYNC_EVERY + bytes >= SYNC_EVERY {
         inner.blocks.begin_sync();
     }
-    inner.counters.ledgers.change(peer, |ledger| ledger.received_bytes += bytes);
+    inner
+        .counters
+        .ledgers
+        .change(peer, |ledger| ledger.received_bytes += bytes);
     if fresh < count {
         inner.counters.duplicates.add((count - fresh) as u64, 0);
     }

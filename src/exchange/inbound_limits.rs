@@ -14,9 +14,15 @@ use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard, OwnedSemaphorePe
 use crate::base::PeerId;
 
 /// Inbound streams; further ones are closed. The minimum is what a Go node needs, which opens a stream for every reply.
-const STREAMS: Limit = Limit { all: 4096, least: 16 };
+const STREAMS: Limit = Limit {
+    all: 4096,
+    least: 16,
+};
 /// Bytes of messages being read, hashed and stored; further messages wait.
-const BYTES: Limit = Limit { all: 128 * 1024 * 1024, least: 128 * 1024 };
+const BYTES: Limit = Limit {
+    all: 128 * 1024 * 1024,
+    least: 128 * 1024,
+};
 /// Messages that may exceed the memory limit, one per peer. Without them, partly read messages that each need more
 /// memory could deadlock.
 const FINISHING: usize = 8;
@@ -47,7 +53,12 @@ pub(super) struct InboundLimits {
 impl Default for InboundLimits {
     fn default() -> Self {
         let finishing = Arc::new(Semaphore::new(FINISHING));
-        InboundLimits { held: Mutex::default(), freed: Notify::new(), finishing, waiting: AtomicUsize::new(0) }
+        InboundLimits {
+            held: Mutex::default(),
+            freed: Notify::new(),
+            finishing,
+            waiting: AtomicUsize::new(0),
+        }
     }
 }
 
@@ -80,7 +91,11 @@ impl InboundLimits {
         held.streams += 1;
         let usage = held.peers.entry(peer).or_default();
         usage.streams += 1;
-        Some(StreamPermit { limits: self.clone(), peer, queue_lock: usage.queue_lock.clone() })
+        Some(StreamPermit {
+            limits: self.clone(),
+            peer,
+            queue_lock: usage.queue_lock.clone(),
+        })
     }
 
     /// Reserves memory if the peer's share allows it, or `regardless` of that.
@@ -120,7 +135,13 @@ impl StreamPermit {
     /// An empty reservation for one message.
     pub(super) fn reservation(&self) -> MemoryReservation {
         let (limits, queue_lock) = (self.limits.clone(), self.queue_lock.clone());
-        MemoryReservation { limits, peer: self.peer, bytes: 0, queue_lock, finishing: None }
+        MemoryReservation {
+            limits,
+            peer: self.peer,
+            bytes: 0,
+            queue_lock,
+            finishing: None,
+        }
     }
 
     /// Whether messages wait for memory.
@@ -212,7 +233,9 @@ mod tests {
     fn message(permit: &StreamPermit, bytes: usize) -> Option<MemoryReservation> {
         let mut reservation = permit.reservation();
         // Otherwise tokio's task budget makes a long test wait.
-        tokio::task::unconstrained(reservation.grow(bytes)).now_or_never().map(|()| reservation)
+        tokio::task::unconstrained(reservation.grow(bytes))
+            .now_or_never()
+            .map(|()| reservation)
     }
 
     #[tokio::test]
@@ -220,7 +243,12 @@ mod tests {
         for greedy in [1, 8, 60, 1000] {
             let limits = Arc::new(InboundLimits::default());
             // All permits to exceed the limit are in use.
-            let finishing = limits.finishing.clone().acquire_many_owned(FINISHING as u32).await.unwrap();
+            let finishing = limits
+                .finishing
+                .clone()
+                .acquire_many_owned(FINISHING as u32)
+                .await
+                .unwrap();
             let (mut permits, mut reservations) = (Vec::new(), Vec::new());
             for _ in 0..greedy {
                 let peer = PeerId::random();
@@ -231,12 +259,23 @@ mod tests {
                 }
             }
             let new_peer = PeerId::random();
-            let streams: Vec<StreamPermit> = std::iter::from_fn(|| limits.enter(new_peer)).collect();
-            assert!(streams.len() >= if greedy <= 8 { 128 } else { STREAMS.least }, "{} streams", streams.len());
+            let streams: Vec<StreamPermit> =
+                std::iter::from_fn(|| limits.enter(new_peer)).collect();
+            assert!(
+                streams.len() >= if greedy <= 8 { 128 } else { STREAMS.least },
+                "{} streams",
+                streams.len()
+            );
             let bytes = if greedy <= 8 { 4 << 20 } else { BYTES.least };
-            assert!(message(&streams[0], bytes).is_some(), "no memory beside {greedy}");
+            assert!(
+                message(&streams[0], bytes).is_some(),
+                "no memory beside {greedy}"
+            );
             drop(finishing);
-            assert!(message(&streams[0], 4 << 20).is_some(), "it cannot be finished beside {greedy}");
+            assert!(
+                message(&streams[0], 4 << 20).is_some(),
+                "it cannot be finished beside {greedy}"
+            );
             drop((permits, reservations, streams));
             let held = limits.held();
             assert_eq!((held.peers.len(), held.streams, held.bytes), (0, 0, 0));
@@ -250,7 +289,9 @@ mod tests {
         for _ in 0..60 {
             let permit = limits.enter(PeerId::random()).unwrap();
             // Only the first piece of each has arrived.
-            announced.extend(std::iter::repeat_with(|| message(&permit, BYTES.least / 4).unwrap()).take(4));
+            announced.extend(
+                std::iter::repeat_with(|| message(&permit, BYTES.least / 4).unwrap()).take(4),
+            );
         }
         let honest = limits.enter(PeerId::random()).unwrap();
         let whole = message(&honest, 8 << 20).expect("the largest message fits");

@@ -38,7 +38,12 @@ pub enum Version {
 }
 
 /// The protocol names, the preferred one first.
-pub const PROTOCOLS: &[&str] = &["/ipfs/bitswap/1.2.0", "/ipfs/bitswap/1.1.0", "/ipfs/bitswap/1.0.0", "/ipfs/bitswap"];
+pub const PROTOCOLS: &[&str] = &[
+    "/ipfs/bitswap/1.2.0",
+    "/ipfs/bitswap/1.1.0",
+    "/ipfs/bitswap/1.0.0",
+    "/ipfs/bitswap",
+];
 
 impl Version {
     /// The version of a protocol name; unknown names count as the oldest.
@@ -92,8 +97,15 @@ pub struct RawBlock {
 impl RawBlock {
     /// Hashes the bytes as the prefix says.
     pub fn hash(self) -> Result<Block, BlockError> {
-        let Some(prefix) = &self.prefix else { return Block::new_v0(self.data) };
-        let Prefix { version, codec, function, length } = Prefix::read(prefix)?;
+        let Some(prefix) = &self.prefix else {
+            return Block::new_v0(self.data);
+        };
+        let Prefix {
+            version,
+            codec,
+            function,
+            length,
+        } = Prefix::read(prefix)?;
         if version == 0 {
             return Block::new_v0(self.data);
         }
@@ -102,20 +114,34 @@ impl RawBlock {
         if length == digest.len() as u64 {
             return Ok(block);
         }
-        Block::verify(Cid::new_v1(codec, shortened(function, digest, length)?), block.into_data())
+        Block::verify(
+            Cid::new_v1(codec, shortened(function, digest, length)?),
+            block.into_data(),
+        )
     }
 
     /// The CID of the bytes without a size limit: for blocks that are too large to be accepted.
     pub fn cid(&self) -> Result<Cid, BlockError> {
-        let v0 =
-            || -> Result<Cid, BlockError> { Cid::new_v0(Hash::Sha2_256.digest(&self.data)?).map_err(|_| malformed()) };
-        let Some(prefix) = &self.prefix else { return v0() };
-        let Prefix { version, codec, function, length } = Prefix::read(prefix)?;
+        let v0 = || -> Result<Cid, BlockError> {
+            Cid::new_v0(Hash::Sha2_256.digest(&self.data)?).map_err(|_| malformed())
+        };
+        let Some(prefix) = &self.prefix else {
+            return v0();
+        };
+        let Prefix {
+            version,
+            codec,
+            function,
+            length,
+        } = Prefix::read(prefix)?;
         if version == 0 {
             return v0();
         }
         let hash = Hash::from_code(function)?.digest(&self.data)?;
-        Ok(Cid::new_v1(codec, shortened(function, hash.digest(), length)?))
+        Ok(Cid::new_v1(
+            codec,
+            shortened(function, hash.digest(), length)?,
+        ))
     }
 }
 
@@ -134,9 +160,20 @@ impl Prefix {
             rest = tail;
             Ok(value)
         };
-        let prefix = Prefix { version: next()?, codec: next()?, function: next()?, length: next()? };
+        let prefix = Prefix {
+            version: next()?,
+            codec: next()?,
+            function: next()?,
+            length: next()?,
+        };
         match prefix {
-            Prefix { version: 0, codec: 0x70, function: 0x12, length: 32 } | Prefix { version: 1, .. } => Ok(prefix),
+            Prefix {
+                version: 0,
+                codec: 0x70,
+                function: 0x12,
+                length: 32,
+            }
+            | Prefix { version: 1, .. } => Ok(prefix),
             _ => Err(malformed()),
         }
     }
@@ -151,7 +188,10 @@ fn malformed() -> BlockError {
 
 /// The digest truncated to `length` bytes, which CIDs allow.
 fn shortened(function: u64, digest: &[u8], length: u64) -> Result<cid::Multihash, BlockError> {
-    let short = usize::try_from(length).ok().and_then(|length| digest.get(..length)).ok_or_else(malformed)?;
+    let short = usize::try_from(length)
+        .ok()
+        .and_then(|length| digest.get(..length))
+        .ok_or_else(malformed)?;
     cid::Multihash::wrap(function, short).map_err(|_| malformed())
 }
 
@@ -203,20 +243,35 @@ pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost
             });
         }
     }
-    let with_prefix = message.payload.into_iter().map(|b| (Some(b.prefix), b.data));
-    for (prefix, data) in message.blocks.into_iter().map(|data| (None, data)).chain(with_prefix) {
+    let with_prefix = message
+        .payload
+        .into_iter()
+        .map(|b| (Some(b.prefix), b.data));
+    for (prefix, data) in message
+        .blocks
+        .into_iter()
+        .map(|data| (None, data))
+        .chain(with_prefix)
+    {
         if data.len() > MAX_BLOCK_BYTES {
             out.oversized_bytes += data.len() as u64;
             oversized.push(RawBlock { prefix, data });
             continue;
         }
         let small = data.len() < DETACH_BYTES && data.len() * 2 < whole;
-        let data = if small { Bytes::copy_from_slice(&data) } else { data };
+        let data = if small {
+            Bytes::copy_from_slice(&data)
+        } else {
+            data
+        };
         out.blocks.push(RawBlock { prefix, data });
     }
     for presence in message.block_presences.into_iter().take(MAX_ENTRIES) {
         match cid::decode(&presence.cid) {
-            Ok(cid) => out.presences.push((cid, presence.r#type() == pb::message::BlockPresenceType::PresenceHave)),
+            Ok(cid) => out.presences.push((
+                cid,
+                presence.r#type() == pb::message::BlockPresenceType::PresenceHave,
+            )),
             Err(_) => out.malformed += 1,
         }
     }
@@ -236,11 +291,16 @@ pub fn encode_wants(entries: &[WantlistEntry], full: bool, version: Version) -> 
             send_dont_have: presences && e.send_dont_have,
         })
         .collect();
-    let message = pb::Message { wantlist: Some(pb::message::Wantlist { entries, full }), ..Default::default() };
+    let message = pb::Message {
+        wantlist: Some(pb::message::Wantlist { entries, full }),
+        ..Default::default()
+    };
     let body = message.encoded_len();
     let mut out = BytesMut::with_capacity(body + 5);
     put_varint(&mut out, body as u64);
-    message.encode(&mut out).expect("the buffer grows as needed");
+    message
+        .encode(&mut out)
+        .expect("the buffer grows as needed");
     out.freeze()
 }
 
@@ -264,15 +324,26 @@ impl Reply {
     /// Encodes the reply, with the message's length, in segments to be written in order. Before 1.2.0 presences are
     /// left out, and blocks have that version's format.
     pub fn encode(&self, version: Version) -> Vec<Bytes> {
-        let presences = if version.has_presences() { &self.presences[..] } else { &[] };
+        let presences = if version.has_presences() {
+            &self.presences[..]
+        } else {
+            &[]
+        };
         let head = pb::Message {
             // Old Go nodes expect a wantlist in every message.
             wantlist: Some(pb::message::Wantlist::default()),
             block_presences: presences
                 .iter()
-                .map(|(cid, have)| pb::message::BlockPresence { cid: cid.to_bytes().into(), r#type: i32::from(!have) })
+                .map(|(cid, have)| pb::message::BlockPresence {
+                    cid: cid.to_bytes().into(),
+                    r#type: i32::from(!have),
+                })
                 .collect(),
-            pending_bytes: if version.has_presences() { self.pending_bytes } else { 0 },
+            pending_bytes: if version.has_presences() {
+                self.pending_bytes
+            } else {
+                0
+            },
             ..Default::default()
         };
         let prefixes: Vec<Vec<u8>> = self.blocks.iter().map(|(cid, _)| prefix_of(cid)).collect();
@@ -287,7 +358,8 @@ impl Reply {
                 })
                 .sum::<usize>();
         let mut out = Vec::new();
-        let mut small = BytesMut::with_capacity(head.encoded_len() + 64 * self.blocks.len().min(64) + 16);
+        let mut small =
+            BytesMut::with_capacity(head.encoded_len() + 64 * self.blocks.len().min(64) + 16);
         put_varint(&mut small, body as u64);
         head.encode(&mut small).expect("the buffer grows as needed");
         for ((_, data), prefix) in self.blocks.iter().zip(&prefixes) {
@@ -295,7 +367,10 @@ impl Reply {
                 small.put_u8(2 << 3 | 2);
             } else {
                 small.put_u8(3 << 3 | 2);
-                put_varint(&mut small, (field_len(prefix.len()) + field_len(data.len())) as u64);
+                put_varint(
+                    &mut small,
+                    (field_len(prefix.len()) + field_len(data.len())) as u64,
+                );
                 small.put_u8(1 << 3 | 2);
                 put_varint(&mut small, prefix.len() as u64);
                 small.put_slice(prefix);
@@ -321,8 +396,17 @@ pub const BLOCK_OVERHEAD: usize = 64;
 
 fn prefix_of(cid: &Cid) -> Vec<u8> {
     let mut out = BytesMut::with_capacity(16);
-    let version = if cid.version() == ::cid::Version::V0 { 0 } else { 1 };
-    for value in [version, cid.codec(), cid.hash().code(), cid.hash().digest().len() as u64] {
+    let version = if cid.version() == ::cid::Version::V0 {
+        0
+    } else {
+        1
+    };
+    for value in [
+        version,
+        cid.codec(),
+        cid.hash().code(),
+        cid.hash().digest().len() as u64,
+    ] {
         put_varint(&mut out, value);
     }
     out.to_vec()
@@ -360,15 +444,25 @@ mod tests {
         let v0 = Block::new_v0(&b"dag"[..]).unwrap();
         let (a, b) = (block(1, 10), block(2, 300_000));
         let reply = Reply {
-            blocks: [&v0, &a, &b].into_iter().map(|b| (*b.cid(), b.data().clone())).collect(),
+            blocks: [&v0, &a, &b]
+                .into_iter()
+                .map(|b| (*b.cid(), b.data().clone()))
+                .collect(),
             presences: vec![(*a.cid(), true), (*b.cid(), false)],
             pending_bytes: 7,
         };
         for version in [Version::V1_2, Version::V1_1] {
             let got = decode(body(&reply.encode(version))).unwrap();
-            let cids: Vec<Cid> = got.blocks.into_iter().map(|b| *b.hash().unwrap().cid()).collect();
+            let cids: Vec<Cid> = got
+                .blocks
+                .into_iter()
+                .map(|b| *b.hash().unwrap().cid())
+                .collect();
             assert_eq!(cids, [*v0.cid(), *a.cid(), *b.cid()]);
-            assert_eq!(got.presences.len(), if version == Version::V1_2 { 2 } else { 0 });
+            assert_eq!(
+                got.presences.len(),
+                if version == Version::V1_2 { 2 } else { 0 }
+            );
         }
         let got = decode(body(&reply.encode(Version::V1_0))).unwrap();
         assert!(got.blocks.iter().all(|b| b.prefix.is_none()));
@@ -388,27 +482,48 @@ mod tests {
         let got = decode(body(&[encode_wants(&[entry], true, Version::V1_2)])).unwrap();
         assert_eq!((got.entries, got.full), (vec![entry], true));
         let got = decode(body(&[encode_wants(&[entry], false, Version::V1_1)])).unwrap();
-        assert_eq!(got.entries, [WantlistEntry { kind: WantKind::Block, send_dont_have: false, ..entry }]);
+        assert_eq!(
+            got.entries,
+            [WantlistEntry {
+                kind: WantKind::Block,
+                send_dont_have: false,
+                ..entry
+            }]
+        );
     }
 
     #[test]
     fn the_bytes_are_those_of_other_implementations() {
         // As go-bitswap and js-bitswap write a want for `bafkqaaa`-like short CIDs: field 1, entry, CID, priority 1.
-        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, &b"hello world"[..]).unwrap().cid();
-        let entry = WantlistEntry { cid, priority: 1, kind: WantKind::Block, cancel: false, send_dont_have: true };
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, &b"hello world"[..])
+            .unwrap()
+            .cid();
+        let entry = WantlistEntry {
+            cid,
+            priority: 1,
+            kind: WantKind::Block,
+            cancel: false,
+            send_dont_have: true,
+        };
         let bytes = encode_wants(&[entry], false, Version::V1_2);
         let mut expected = vec![46u8, 0x0a, 44, 0x0a, 42, 0x0a, 36];
         expected.extend(cid.to_bytes());
         expected.extend([0x10, 1, 0x28, 1]);
         assert_eq!(bytes, expected);
         assert_eq!(prefix_of(&cid), [1, 0x55, 0x12, 0x20]);
-        assert_eq!(prefix_of(Block::new_v0(&b"x"[..]).unwrap().cid()), [0, 0x70, 0x12, 0x20]);
+        assert_eq!(
+            prefix_of(Block::new_v0(&b"x"[..]).unwrap().cid()),
+            [0, 0x70, 0x12, 0x20]
+        );
     }
 
     #[test]
     fn truncated_digests_and_bad_prefixes() {
         let data = Bytes::from_static(b"hello world");
-        let raw = |prefix: &'static [u8]| RawBlock { prefix: Some(Bytes::from_static(prefix)), data: data.clone() };
+        let raw = |prefix: &'static [u8]| RawBlock {
+            prefix: Some(Bytes::from_static(prefix)),
+            data: data.clone(),
+        };
         let short = raw(&[1, 0x55, 0x12, 20]).hash().unwrap();
         assert_eq!(short.cid().hash().digest().len(), 20);
         assert_eq!(raw(&[1, 0x55, 0x12, 20]).cid().unwrap(), *short.cid());
@@ -420,7 +535,9 @@ mod tests {
             &[1, 0x55, 0x12, 33],
             &[1, 0x55, 0x12, 4],
             &[1, 0x55, 0xd5, 1, 16],
-            &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
+            &[
+                0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+            ],
         ] {
             assert!(raw(bad).hash().is_err(), "{bad:?}");
         }
@@ -444,9 +561,17 @@ mod tests {
         };
         let (got, oversized) = decode_all(message.encode_to_vec().into()).unwrap();
         assert!(got.blocks.is_empty() && got.entries.is_empty());
-        assert_eq!((got.oversized_bytes, got.malformed), (MAX_BLOCK_BYTES as u64 + 1, 1));
-        let hash = Hash::Sha2_256.digest(&vec![0; MAX_BLOCK_BYTES + 1]).unwrap();
-        assert_eq!(oversized[0].cid().unwrap(), Cid::new_v1(Codec::Raw.code(), hash));
+        assert_eq!(
+            (got.oversized_bytes, got.malformed),
+            (MAX_BLOCK_BYTES as u64 + 1, 1)
+        );
+        let hash = Hash::Sha2_256
+            .digest(&vec![0; MAX_BLOCK_BYTES + 1])
+            .unwrap();
+        assert_eq!(
+            oversized[0].cid().unwrap(),
+            Cid::new_v1(Codec::Raw.code(), hash)
+        );
     }
 
     proptest! {

@@ -53,7 +53,9 @@ pub(super) async fn write(
     for segment in segments {
         let mut rest = &segment[..];
         while !rest.is_empty() {
-            let count @ 1.. = step(io.write(rest), &crowded).await? else { return Err(Unwritten::Closed) };
+            let count @ 1.. = step(io.write(rest), &crowded).await? else {
+                return Err(Unwritten::Closed);
+            };
             (rest, written) = (&rest[count..], written + count);
             let taken = time::timer_now() - began;
             let too_slow = written < taken.as_secs() as usize * SLOWEST;

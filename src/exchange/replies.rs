@@ -48,9 +48,18 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
         // Another worker may take the next job.
         inner.to_serve.notify_one();
         // A slow archive must not hold up local blocks. The server's limit of outstanding bytes bounds these tasks.
-        if inner.blocks.has_archive() && job.blocks.iter().any(|(cid, _)| inner.blocks.is_archived(cid)) {
+        if inner.blocks.has_archive()
+            && job
+                .blocks
+                .iter()
+                .any(|(cid, _)| inner.blocks.is_archived(cid))
+        {
             let shared = inner.clone();
-            inner.tasks.spawn("bitswap reply from the archive", async move { answer(&shared, job).await });
+            inner
+                .tasks
+                .spawn("bitswap reply from the archive", async move {
+                    answer(&shared, job).await
+                });
         } else {
             answer(&inner, job).await;
         }
@@ -80,14 +89,21 @@ fn release(inner: &Inner, peer: &PeerId, bytes: usize, well: bool) {
 
 async fn read(inner: &Inner, job: ReplyJob) -> Reply {
     let (peer, before) = (job.peer, inner.stored_blocks.load(Acquire));
-    let mut reply = Reply { blocks: Vec::new(), presences: job.presences, pending_bytes: job.pending_bytes };
-    let read =
-        |(cid, send_dont_have): (Cid, bool)| async move { (cid, send_dont_have, inner.blocks.get_served(&cid).await) };
+    let mut reply = Reply {
+        blocks: Vec::new(),
+        presences: job.presences,
+        pending_bytes: job.pending_bytes,
+    };
+    let read = |(cid, send_dont_have): (Cid, bool)| async move {
+        (cid, send_dont_have, inner.blocks.get_served(&cid).await)
+    };
     let mut blocks = stream::iter(job.blocks).map(read).buffered(READ_AHEAD);
     while let Some((cid, send_dont_have, data)) = blocks.next().await {
         match data {
             // A list may have changed since the want came.
-            Ok(Some(data)) if inner.deny.check_block(&cid).is_ok() => reply.blocks.push((cid, data)),
+            Ok(Some(data)) if inner.deny.check_block(&cid).is_ok() => {
+                reply.blocks.push((cid, data))
+            }
             Ok(_) => {
                 if send_dont_have {
                     reply.presences.push((cid, false));
@@ -113,28 +129,59 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
 }
 
 fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
-    let mut repliers = inner.repliers.lock().unwrap_or_else(PoisonError::into_inner);
-    repliers.entry(peer).or_insert_with(|| start_writer(inner, peer, false)).try_send(ready).is_ok()
+    let mut repliers = inner
+        .repliers
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    repliers
+        .entry(peer)
+        .or_insert_with(|| start_writer(inner, peer, false))
+        .try_send(ready)
+        .is_ok()
 }
 
 /// Opens the stream for replies when a peer opens its own, so that the first reply waits for no negotiation.
 pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
     // A peer that got this node's wants has most likely opened its stream to reply.
-    if !inner.want_writers.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer) {
-        let mut repliers = inner.repliers.lock().unwrap_or_else(PoisonError::into_inner);
-        repliers.entry(peer).or_insert_with(|| start_writer(inner, peer, true));
+    if !inner
+        .want_writers
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .contains_key(&peer)
+    {
+        let mut repliers = inner
+            .repliers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        repliers
+            .entry(peer)
+            .or_insert_with(|| start_writer(inner, peer, true));
     }
 }
 
 fn start_writer(inner: &Arc<Inner>, peer: PeerId, early: bool) -> mpsc::Sender<ReadyReply> {
     let (sender, queue) = mpsc::channel(READY);
-    inner.tasks.spawn("bitswap reply stream", write(inner.clone(), peer, early, queue));
+    inner.tasks.spawn(
+        "bitswap reply stream",
+        write(inner.clone(), peer, early, queue),
+    );
     sender
 }
 
-async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Receiver<ReadyReply>) {
+async fn write(
+    inner: Arc<Inner>,
+    peer: PeerId,
+    early: bool,
+    mut queue: mpsc::Receiver<ReadyReply>,
+) {
     let mut stream: Option<(Version, Stream)> = None;
-    if early && let Some(io) = inner.net.streams().try_propose(peer, PROTOCOLS[0], Class::Bulk).await {
+    if early
+        && let Some(io) = inner
+            .net
+            .streams()
+            .try_propose(peer, PROTOCOLS[0], Class::Bulk)
+            .await
+    {
         stream = Some((Version::of(PROTOCOLS[0]), io));
     }
     loop {
@@ -143,7 +190,10 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
             Ok(None) => break,
             Err(_) => {
                 // The lock keeps new replies out of the queue.
-                let mut repliers = inner.repliers.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut repliers = inner
+                    .repliers
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
                 if queue.is_empty() {
                     repliers.remove(&peer);
                     break;
@@ -156,9 +206,12 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
             continue;
         }
         // A peer that has restarted asks on a new connection, and what is written to the former one is lost.
-        let superseded = stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
+        let superseded =
+            stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
         if let Some((_, former)) = superseded {
-            inner.tasks.spawn("former bitswap reply stream", close(former));
+            inner
+                .tasks
+                .spawn("former bitswap reply stream", close(former));
         }
         let flush = queue.is_empty();
         let mut result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
@@ -208,9 +261,15 @@ async fn send(
     let data: u64 = reply.blocks.iter().map(|(_, data)| data.len() as u64).sum();
     inner.counters.sent.add(reply.blocks.len() as u64, data);
     if data > 0 {
-        inner.counters.ledgers.change(peer, |ledger| ledger.sent_bytes += data);
+        inner
+            .counters
+            .ledgers
+            .change(peer, |ledger| ledger.sent_bytes += data);
     }
-    inner.counters.presences_sent.fetch_add(reply.presences.len() as u64, Relaxed);
+    inner
+        .counters
+        .presences_sent
+        .fetch_add(reply.presences.len() as u64, Relaxed);
     inner.counters.messages_sent.fetch_add(1, Relaxed);
     Ok(())
 }
@@ -227,10 +286,17 @@ async fn write_steadily(
     let writing = async {
         patience::write(io, segments, crowded).await?;
         patience::step(io.confirm(), crowded).await?;
-        if flush { patience::step(io.flush(), crowded).await } else { Ok(()) }
+        if flush {
+            patience::step(io.flush(), crowded).await
+        } else {
+            Ok(())
+        }
     };
     writing.await.map_err(|unwritten| match unwritten {
         Unwritten::Closed => NetError::Closed { peer },
-        Unwritten::Late(limit) => NetError::Timeout { what: "writing a reply", limit },
+        Unwritten::Late(limit) => NetError::Timeout {
+            what: "writing a reply",
+            limit,
+        },
     })
 }

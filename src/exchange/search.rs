@@ -44,13 +44,17 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         inner.net.peers().want_more();
         inner.routing.find(&cid)
     } else if !inner.routing.hints(&cid).is_empty() {
-        inner.routing.find_gated(&cid, head_start(inner.clone(), session).boxed())
+        inner
+            .routing
+            .find_gated(&cid, head_start(inner.clone(), session).boxed())
     } else if !many || head_start(inner.clone(), session).await {
         inner.routing.find(&cid)
     } else {
         return inner.with_client(|client, now| client.search_done(session, now));
     };
-    let members = members(inner.clone(), session, cid, repeated).boxed().flatten_stream();
+    let members = members(inner.clone(), session, cid, repeated)
+        .boxed()
+        .flatten_stream();
     let mut candidates = stream::select(ReceiverStream::new(candidates), members);
     let (slots, mut reached) = ((Semaphore::new(DIALS.0), Semaphore::new(DIALS.1)), 0);
     // Routing bounds the candidates of a search.
@@ -99,25 +103,51 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
 }
 
 /// The candidates that this node's cluster names. A read that connected peers answer at once costs the leader nothing.
-async fn members(inner: Arc<Inner>, session: SessionId, cid: Cid, repeated: bool) -> BoxStream<'static, Candidate> {
-    let is_needed = inner.routing.placements().is_some() && (repeated || head_start(inner.clone(), session).await);
-    let found = if is_needed { inner.routing.find_in_cluster(cid).await } else { None };
+async fn members(
+    inner: Arc<Inner>,
+    session: SessionId,
+    cid: Cid,
+    repeated: bool,
+) -> BoxStream<'static, Candidate> {
+    let is_needed = inner.routing.placements().is_some()
+        && (repeated || head_start(inner.clone(), session).await);
+    let found = if is_needed {
+        inner.routing.find_in_cluster(cid).await
+    } else {
+        None
+    };
     found.unwrap_or_else(|| stream::empty().boxed())
 }
 
 /// Connects to a provider, also when it has left the addresses of its record. The semaphores are those of [`DIALS`].
-async fn connect(net: &Net, candidate: Candidate, (young, all): &(Semaphore, Semaphore)) -> Result<(), NetError> {
-    let Candidate { peer, addrs, source } = candidate;
+async fn connect(
+    net: &Net,
+    candidate: Candidate,
+    (young, all): &(Semaphore, Semaphore),
+) -> Result<(), NetError> {
+    let Candidate {
+        peer,
+        addrs,
+        source,
+    } = candidate;
     let (slot, young) = (all.acquire().await, young.acquire().await);
     let mut dial = Box::pin(net.peers().reach(peer, addrs.clone()));
     let dial = async move {
         let _slot = slot;
         let early = tokio::time::timeout(SLOW_DIAL, &mut dial).await;
         drop(young);
-        if let Ok(dialled) = early { dialled } else { dial.await }
+        if let Ok(dialled) = early {
+            dialled
+        } else {
+            dial.await
+        }
     };
     let was_looked_up = addrs.is_empty() && matches!(source, CandidateSource::Dht { .. });
-    if was_looked_up { dial.await } else { Box::pin(net.dht().reach(peer, &addrs, dial)).await }
+    if was_looked_up {
+        dial.await
+    } else {
+        Box::pin(net.dht().reach(peer, &addrs, dial)).await
+    }
 }
 
 /// Waits while a peer that was asked may still deliver; returns whether the session wants blocks then. A lookup in the DHT
@@ -130,7 +160,9 @@ async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
         if !client.is_waiting(session) {
             return false;
         }
-        if !client.may_deliver(session) || time::now() >= head_start_end(began, client.first_block_progress(session)) {
+        if !client.may_deliver(session)
+            || time::now() >= head_start_end(began, client.first_block_progress(session))
+        {
             return true;
         }
     }
@@ -160,8 +192,9 @@ impl Inner {
         let mut fetching = self.fetching();
         let found = fetching.found.entry(session).or_default();
         if found.len() < FOUND && !found.contains(candidate) {
-            let provides =
-                |known: &Candidate| known.peer == candidate.peer && known.source != CandidateSource::Connected;
+            let provides = |known: &Candidate| {
+                known.peer == candidate.peer && known.source != CandidateSource::Connected
+            };
             let new = provides(candidate) && !found.iter().any(provides);
             found.push(candidate.clone());
             if new {
@@ -180,7 +213,8 @@ mod tests {
     fn a_provider_that_keeps_delivering_other_blocks_delays_a_search_by_five_seconds_at_most() {
         let zero = time::now();
         let at = |seconds| zero + Duration::from_secs(seconds);
-        let ends = [None, Some(5), Some(12), Some(14), Some(60)].map(|last| head_start_end(at(10), last.map(at)));
+        let ends = [None, Some(5), Some(12), Some(14), Some(60)]
+            .map(|last| head_start_end(at(10), last.map(at)));
         assert_eq!(ends, [11, 11, 13, 15, 15].map(at));
     }
 }

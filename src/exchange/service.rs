@@ -86,7 +86,8 @@ pub(super) struct Fetching {
 impl Exchange {
     /// Starts fetching and serving on `net`.
     pub fn start(net: Net, routing: Routing, blocks: Blocks, tasks: &Tasks) -> Exchange {
-        let http = HttpRouting::new(net.clone(), routing.clone(), HttpOptions::default()).expect("no file is read");
+        let http = HttpRouting::new(net.clone(), routing.clone(), HttpOptions::default())
+            .expect("no file is read");
         Exchange::start_with(net, routing, http, blocks, DenyList::default(), tasks)
     }
 
@@ -134,7 +135,10 @@ impl Exchange {
         for _ in 0..REPLY_WORKERS {
             tasks.spawn("bitswap replies", replies::assemble(inner.clone()));
         }
-        Exchange { inner, asks_outside: false }
+        Exchange {
+            inner,
+            asks_outside: false,
+        }
     }
 
     /// The delegated routers and the gateways.
@@ -152,7 +156,8 @@ impl Exchange {
         // Before the first want, which would go to all connected peers otherwise.
         for (peer, _) in self.inner.routing.hints(root) {
             if self.inner.net.peers().is_connected(&peer) && self.inner.routing.usable(&peer) {
-                self.inner.with_client(|client, now| client.provider(id, peer, now));
+                self.inner
+                    .with_client(|client, now| client.provider(id, peer, now));
             }
         }
         Session::new(self.inner.clone(), id)
@@ -162,14 +167,20 @@ impl Exchange {
     pub fn session_of(&self, root: &Cid, request: Option<Arc<str>>) -> Session {
         let session = self.session(root);
         if let Some(request) = request {
-            self.inner.fetching().client.set_request(session.id(), request);
+            self.inner
+                .fetching()
+                .client
+                .set_request(session.id(), request);
         }
         session
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize) -> Vec<SessionWait> {
-        self.inner.fetching().client.waits(request, limit, time::now())
+        self.inner
+            .fetching()
+            .client
+            .waits(request, limit, time::now())
     }
 
     /// Returns a block, from the store or from peers within `timeout`.
@@ -220,7 +231,10 @@ impl Inner {
     }
 
     /// Calls the client and executes the resulting actions.
-    pub(super) fn with_client<T>(self: &Arc<Self>, call: impl FnOnce(&mut BitswapClient, Instant) -> T) -> T {
+    pub(super) fn with_client<T>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&mut BitswapClient, Instant) -> T,
+    ) -> T {
         let (result, actions) = {
             let mut fetching = self.fetching();
             let result = call(&mut fetching.client, time::now());
@@ -241,7 +255,8 @@ impl Inner {
                     self.fetching().client.rate(&peer, score, usable);
                 }
                 Action::Search { session, cid } => {
-                    self.tasks.spawn("find providers", search(self.clone(), session, cid));
+                    self.tasks
+                        .spawn("find providers", search(self.clone(), session, cid));
                 }
             }
         }
@@ -252,7 +267,14 @@ impl Inner {
     pub(super) fn rating(&self, peer: &PeerId) -> (f64, bool) {
         let score = self.routing.score(peer);
         let banned = score.banned_until_ms.is_some();
-        (if self.routing.usable(peer) { score.value } else { score.value.min(0.1) }, !banned)
+        (
+            if self.routing.usable(peer) {
+                score.value
+            } else {
+                score.value.min(0.1)
+            },
+            !banned,
+        )
     }
 
     /// Registers a waiter for a block. Dropping the guard removes it.
@@ -265,7 +287,9 @@ impl Inner {
             let mut fetching = self.fetching();
             let first = fetching.client.wants() == 0;
             if !fetching.client.want(session, *cid, time::now()) {
-                return Err(ExchangeError::Busy { limit: ClientLimits::default().wants });
+                return Err(ExchangeError::Busy {
+                    limit: ClientLimits::default().wants,
+                });
             }
             let (id, arrived) = fetching.waiters.add(session, *cid);
             (id, arrived, fetching.client.take_actions(), first)
@@ -274,7 +298,15 @@ impl Inner {
         if first {
             self.clock.notify_one();
         }
-        Ok((arrived, WaitGuard { inner: self.clone(), session, cid: *cid, id }))
+        Ok((
+            arrived,
+            WaitGuard {
+                inner: self.clone(),
+                session,
+                cid: *cid,
+                id,
+            },
+        ))
     }
 
     fn unwait(self: &Arc<Self>, session: SessionId, cid: &Cid, id: u64) {
@@ -290,8 +322,16 @@ impl Inner {
     }
 
     /// Delivers stored blocks from `peer` to their waiters. Returns how many were still wanted.
-    pub(super) fn deliver(self: &Arc<Self>, peer: PeerId, blocks: Vec<(Cid, Bytes)>, at: Instant) -> usize {
-        let sizes: Vec<(Cid, u32)> = blocks.iter().map(|(cid, data)| (*cid, data.len() as u32)).collect();
+    pub(super) fn deliver(
+        self: &Arc<Self>,
+        peer: PeerId,
+        blocks: Vec<(Cid, Bytes)>,
+        at: Instant,
+    ) -> usize {
+        let sizes: Vec<(Cid, u32)> = blocks
+            .iter()
+            .map(|(cid, data)| (*cid, data.len() as u32))
+            .collect();
         let (fresh, waiters, actions) = {
             let mut fetching = self.fetching();
             let fresh = fetching.client.arrived(peer, &sizes, at, time::now());
@@ -312,12 +352,15 @@ impl Inner {
 
     /// Delivers blocks that were stored, by any task, to the peers and sessions that want them.
     pub(super) async fn stored(self: &Arc<Self>, cids: &[Cid]) {
-        self.stored_blocks.fetch_add(1, std::sync::atomic::Ordering::AcqRel);
+        self.stored_blocks
+            .fetch_add(1, std::sync::atomic::Ordering::AcqRel);
         let awaited = self.server().is_awaited();
         let waited: Vec<Cid> = {
             let fetching = self.fetching();
             // Blocks received from a peer are delivered by the storing task, which also credits that peer.
-            let waited = |cid: &&Cid| fetching.waiters.has(cid.hash()) && !fetching.storing.contains(cid.hash());
+            let waited = |cid: &&Cid| {
+                fetching.waiters.has(cid.hash()) && !fetching.storing.contains(cid.hash())
+            };
             cids.iter().filter(waited).copied().collect()
         };
         for cid in cids.iter().filter(|_| awaited) {
@@ -335,7 +378,8 @@ impl Inner {
     /// Looks up all blocks that sessions and peers want.
     async fn recheck(self: &Arc<Self>) {
         // Makes wantlists whose lookup is running be looked up again.
-        self.stored_blocks.fetch_add(1, std::sync::atomic::Ordering::AcqRel);
+        self.stored_blocks
+            .fetch_add(1, std::sync::atomic::Ordering::AcqRel);
         let mut waited: HashSet<Cid> = self.fetching().waiters.cids().collect();
         let peers = self.server().peers();
         for peer in peers {
@@ -361,7 +405,10 @@ impl Inner {
 
     /// The size of a stored block that peers may have.
     pub(super) async fn served_size(&self, cid: &Cid) -> Option<u32> {
-        self.blocks.served_size(cid).await.filter(|_| self.deny.check_block(cid).is_ok())
+        self.blocks
+            .served_size(cid)
+            .await
+            .filter(|_| self.deny.check_block(cid).is_ok())
     }
 
     /// Serves a newly stored block to the peers that want it.
@@ -380,14 +427,22 @@ impl Inner {
         match kept {
             Some(open) => Ok(open),
             None => {
-                let (protocol, io) = self.net.streams().open(peer, PROTOCOLS, Class::Bulk).await?;
+                let (protocol, io) = self
+                    .net
+                    .streams()
+                    .open(peer, PROTOCOLS, Class::Bulk)
+                    .await?;
                 Ok(kept.insert((Version::of(protocol), io)))
             }
         }
     }
 
     pub(super) fn found(&self, session: SessionId) -> Vec<Candidate> {
-        self.fetching().found.get(&session).cloned().unwrap_or_default()
+        self.fetching()
+            .found
+            .get(&session)
+            .cloned()
+            .unwrap_or_default()
     }
 
     pub(super) fn close(self: &Arc<Self>, session: SessionId) {
@@ -445,7 +500,13 @@ async fn watch_peers(inner: Arc<Inner>, mut events: broadcast::Receiver<PeerEven
     let mut resync = true;
     loop {
         if std::mem::take(&mut resync) {
-            let now: HashSet<PeerId> = inner.net.peers().connected().into_iter().map(|p| p.peer).collect();
+            let now: HashSet<PeerId> = inner
+                .net
+                .peers()
+                .connected()
+                .into_iter()
+                .map(|p| p.peer)
+                .collect();
             now.difference(&known).for_each(|p| inner.joined(*p));
             known.difference(&now).for_each(|p| inner.left(*p));
             known = now;
@@ -491,7 +552,9 @@ async fn run_clock(inner: Arc<Inner>) {
             continue;
         }
         let deadline = inner.fetching().client.next_deadline();
-        let wait = deadline.map_or(TICK, |at| at.saturating_duration_since(time::now())).min(TICK);
+        let wait = deadline
+            .map_or(TICK, |at| at.saturating_duration_since(time::now()))
+            .min(TICK);
         tokio::time::sleep(wait.max(Duration::from_millis(2))).await;
         inner.with_client(|client, now| client.tick(now));
         inner.fall_back();

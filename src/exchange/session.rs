@@ -42,7 +42,9 @@ impl Drop for Handle {
 
 impl Session {
     pub(super) fn new(inner: Arc<Inner>, id: SessionId) -> Self {
-        Session { handle: Arc::new(Handle { inner, id }) }
+        Session {
+            handle: Arc::new(Handle { inner, id }),
+        }
     }
 
     /// Returns a block, from the store or from peers; received blocks are stored first. Without a timeout: the caller
@@ -54,10 +56,19 @@ impl Session {
         if let Some(data) = local(inner, cid).await? {
             return Ok(data);
         }
-        inner.deny.check_block(cid).map_err(|_| ExchangeError::Blocked { cid: Box::new(*cid) })?;
+        inner
+            .deny
+            .check_block(cid)
+            .map_err(|_| ExchangeError::Blocked {
+                cid: Box::new(*cid),
+            })?;
         let (arrived, guard) = inner.want(self.handle.id, cid)?;
         // The block may have been stored between the lookup and the registration.
-        if inner.blocks.has(cid).await.map_err(|e| ExchangeError::Store(e.to_string()))?
+        if inner
+            .blocks
+            .has(cid)
+            .await
+            .map_err(|e| ExchangeError::Store(e.to_string()))?
             && let Some(data) = local(inner, cid).await?
         {
             return Ok(data);
@@ -78,7 +89,12 @@ impl Session {
             if let Ok(result) = tokio::time::timeout(left, &mut getting).await {
                 return result;
             }
-            let progress = self.handle.inner.fetching().client.last_progress(self.handle.id, cid);
+            let progress = self
+                .handle
+                .inner
+                .fetching()
+                .client
+                .last_progress(self.handle.id, cid);
             left = progress.map_or(Duration::ZERO, |at| timeout.saturating_sub(at.elapsed()));
             if left.is_zero() {
                 return Err(self.reason(cid, timeout));
@@ -101,17 +117,24 @@ impl Session {
         results
     }
 
-    async fn pump(&self, mut cids: VecDeque<Cid>, out: mpsc::Sender<Result<(Cid, Bytes), ExchangeError>>) {
+    async fn pump(
+        &self,
+        mut cids: VecDeque<Cid>,
+        out: mpsc::Sender<Result<(Cid, Bytes), ExchangeError>>,
+    ) {
         let mut under_way = FuturesUnordered::new();
         loop {
-            let ahead = (AHEAD_BYTES / self.block_bytes()).clamp(*AHEAD_BLOCKS.start(), *AHEAD_BLOCKS.end());
+            let ahead = (AHEAD_BYTES / self.block_bytes())
+                .clamp(*AHEAD_BLOCKS.start(), *AHEAD_BLOCKS.end());
             while under_way.len() < ahead
                 && let Some(cid) = cids.pop_front()
             {
                 let session = self;
                 under_way.push(async move { session.get(&cid).await.map(|data| (cid, data)) });
             }
-            let Some(result) = under_way.next().await else { return };
+            let Some(result) = under_way.next().await else {
+                return;
+            };
             let failed = result.is_err();
             if out.send(result).await.is_err() || failed {
                 return;
@@ -130,7 +153,11 @@ impl Session {
 
     /// The expected size of a block of this session, in bytes: for windows counted in blocks.
     pub fn block_bytes(&self) -> usize {
-        self.handle.inner.fetching().client.block_bytes(self.handle.id)
+        self.handle
+            .inner
+            .fetching()
+            .client
+            .block_bytes(self.handle.id)
     }
 
     pub(super) fn id(&self) -> SessionId {
@@ -139,17 +166,48 @@ impl Session {
 
     /// The error for a block that did not arrive within `waited`.
     pub fn reason(&self, cid: &Cid, waited: Duration) -> ExchangeError {
-        if let Some(bytes) = self.handle.inner.fetching().client.too_large(self.handle.id, cid) {
-            return ExchangeError::TooLarge { cid: Box::new(*cid), bytes };
+        if let Some(bytes) = self
+            .handle
+            .inner
+            .fetching()
+            .client
+            .too_large(self.handle.id, cid)
+        {
+            return ExchangeError::TooLarge {
+                cid: Box::new(*cid),
+                bytes,
+            };
         }
-        let Report { asked, refused, providers, .. } = self.report();
-        let at_peers = ExchangeError::NotFound { cid: Box::new(*cid), asked, refused, providers, waited };
-        if self.handle.inner.fetching().client.is_confined(self.handle.id) {
-            return ExchangeError::NotFoundAtMembers { at_members: Box::new(at_peers) };
+        let Report {
+            asked,
+            refused,
+            providers,
+            ..
+        } = self.report();
+        let at_peers = ExchangeError::NotFound {
+            cid: Box::new(*cid),
+            asked,
+            refused,
+            providers,
+            waited,
+        };
+        if self
+            .handle
+            .inner
+            .fetching()
+            .client
+            .is_confined(self.handle.id)
+        {
+            return ExchangeError::NotFoundAtMembers {
+                at_members: Box::new(at_peers),
+            };
         }
         match self.handle.inner.sources_tried(self.handle.id) {
             sources if sources.is_empty() => at_peers,
-            sources => ExchangeError::NotFoundOverHttp { at_peers: Box::new(at_peers), sources },
+            sources => ExchangeError::NotFoundOverHttp {
+                at_peers: Box::new(at_peers),
+                sources,
+            },
         }
     }
 
@@ -166,7 +224,9 @@ impl Session {
     /// Adds a connected peer as provider: it gets want-blocks directly.
     pub fn add_provider(&self, peer: PeerId) {
         let id = self.handle.id;
-        self.handle.inner.with_client(|client, _| client.provider(id, peer, time::now()));
+        self.handle
+            .inner
+            .with_client(|client, _| client.provider(id, peer, time::now()));
     }
 }
 
@@ -174,5 +234,9 @@ async fn local(inner: &Inner, cid: &Cid) -> Result<Option<Bytes>, ExchangeError>
     if inner.blocks.is_broken(cid) {
         return Ok(None);
     }
-    inner.blocks.get(cid).await.map_err(|e| ExchangeError::Store(e.to_string()))
+    inner
+        .blocks
+        .get(cid)
+        .await
+        .map_err(|e| ExchangeError::Store(e.to_string()))
 }

@@ -92,7 +92,12 @@ impl Ledgers {
     }
 
     pub(super) fn of(&self, peer: &PeerId) -> Ledger {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).peek(peer).copied().unwrap_or_default()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .peek(peer)
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -116,7 +121,8 @@ impl Counters {
         let pair = |p: &Pair| (p.blocks.load(Relaxed), p.bytes.load(Relaxed));
         let ((blocks_received, bytes_received), (duplicate_blocks, duplicate_bytes)) =
             (pair(&self.received), pair(&self.duplicates));
-        let ((unasked_blocks, unasked_bytes), (blocks_sent, bytes_sent)) = (pair(&self.unasked), pair(&self.sent));
+        let ((unasked_blocks, unasked_bytes), (blocks_sent, bytes_sent)) =
+            (pair(&self.unasked), pair(&self.sent));
         ExchangeStat {
             blocks_received,
             bytes_received,

@@ -10,7 +10,9 @@ use tokio::sync::{broadcast, mpsc};
 
 use super::{
     frame,
-    message::{IncomingMessage, PROTOCOLS, Reply, Version, WantKind, WantlistEntry, decode, encode_wants},
+    message::{
+        IncomingMessage, PROTOCOLS, Reply, Version, WantKind, WantlistEntry, decode, encode_wants,
+    },
     *,
 };
 use crate::{
@@ -37,22 +39,35 @@ async fn soon<F: Future>(what: &str, future: F) -> F::Output {
 
 async fn net(tasks: &Tasks) -> Net {
     let options = NetOptions::new(Keypair::generate_ed25519());
-    soon("start", Net::start(options, Arc::new(MemoryDhtStore::default()), tasks)).await.unwrap()
+    soon(
+        "start",
+        Net::start(options, Arc::new(MemoryDhtStore::default()), tasks),
+    )
+    .await
+    .unwrap()
 }
 
 fn address(net: &Net) -> Multiaddr {
-    net.peers().listen_addrs()[0].clone().with_p2p(net.local_peer()).unwrap()
+    net.peers().listen_addrs()[0]
+        .clone()
+        .with_p2p(net.local_peer())
+        .unwrap()
 }
 
 async fn meet(a: &Net, b: &Net) {
     let (mut mine, mut theirs) = (a.peers().subscribe(), b.peers().subscribe());
-    soon("connect", a.peers().connect(address(b))).await.unwrap();
+    soon("connect", a.peers().connect(address(b)))
+        .await
+        .unwrap();
     until(&mut mine, PeerEvent::Identified(b.local_peer())).await;
     until(&mut theirs, PeerEvent::Identified(a.local_peer())).await;
 }
 
 async fn until(events: &mut broadcast::Receiver<PeerEvent>, event: PeerEvent) {
-    soon("an event", async { while events.recv().await.unwrap() != event {} }).await;
+    soon("an event", async {
+        while events.recv().await.unwrap() != event {}
+    })
+    .await;
 }
 
 struct Node {
@@ -76,11 +91,24 @@ impl Node {
         let blocks = repo.blocks().clone();
         let routing = Routing::start(net.clone(), repo.soft().clone(), &tasks);
         let exchange = Exchange::start(net.clone(), routing.clone(), blocks.clone(), &tasks);
-        Node { net, routing, exchange, blocks, tasks, dir: Arc::new(dir) }
+        Node {
+            net,
+            routing,
+            exchange,
+            blocks,
+            tasks,
+            dir: Arc::new(dir),
+        }
     }
 
     async fn hold(&self, blocks: &[Block]) {
-        let new = blocks.iter().map(|b| NewBlock { block: b.clone(), links: Vec::new() }).collect();
+        let new = blocks
+            .iter()
+            .map(|b| NewBlock {
+                block: b.clone(),
+                links: Vec::new(),
+            })
+            .collect();
         self.blocks.put(new).await.unwrap();
     }
 }
@@ -97,7 +125,9 @@ fn blocks(n: usize, bytes: usize) -> Vec<Block> {
         data[..8].copy_from_slice(&(i as u64).to_be_bytes());
         data
     };
-    (0..n).map(|i| Block::new(Codec::Raw, Hash::Sha2_256, data(i)).unwrap()).collect()
+    (0..n)
+        .map(|i| Block::new(Codec::Raw, Hash::Sha2_256, data(i)).unwrap())
+        .collect()
 }
 
 fn cids(blocks: &[Block]) -> Vec<Cid> {
@@ -106,7 +136,8 @@ fn cids(blocks: &[Block]) -> Vec<Cid> {
 
 async fn fetch_all(session: &Session, want: &[Block]) {
     let mut results = session.get_many(cids(want));
-    let mut left: std::collections::HashMap<Cid, Bytes> = want.iter().map(|b| (*b.cid(), b.data().clone())).collect();
+    let mut left: std::collections::HashMap<Cid, Bytes> =
+        want.iter().map(|b| (*b.cid(), b.data().clone())).collect();
     while let Some(result) = soon("a block", results.recv()).await {
         let (cid, data) = result.unwrap();
         assert_eq!(left.remove(&cid), Some(data));
@@ -117,7 +148,10 @@ async fn fetch_all(session: &Session, want: &[Block]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hundreds_of_blocks_come_verified_and_stored() {
     let (a, b) = (Node::new().await, Node::new().await);
-    let want: Vec<Block> = blocks(250, 40_000).into_iter().chain(blocks(150, 100)).collect();
+    let want: Vec<Block> = blocks(250, 40_000)
+        .into_iter()
+        .chain(blocks(150, 100))
+        .collect();
     a.hold(&want).await;
     meet(&b.net, &a.net).await;
     let session = b.exchange.session(want[0].cid());
@@ -126,8 +160,14 @@ async fn hundreds_of_blocks_come_verified_and_stored() {
         assert!(b.blocks.has(block.cid()).await.unwrap());
     }
     let (got, sent) = (b.exchange.stat(), a.exchange.stat());
-    assert_eq!((got.blocks_received, got.wants, got.unasked_blocks), (400, 0, 0));
-    assert!(sent.blocks_sent >= 400 && sent.messages_sent < 400, "{sent:?}");
+    assert_eq!(
+        (got.blocks_received, got.wants, got.unasked_blocks),
+        (400, 0, 0)
+    );
+    assert!(
+        sent.blocks_sent >= 400 && sent.messages_sent < 400,
+        "{sent:?}"
+    );
     assert!(b.routing.score(&a.net.local_peer()).value > 0.5);
 }
 
@@ -143,8 +183,14 @@ async fn an_unconnected_provider_is_found_through_the_dht() {
     let session = seeker.exchange.session(&root);
     fetch_all(&session, &want).await;
     let found = session.found();
-    let record = found.iter().find(|c| c.peer == holder.net.local_peer()).expect("the holder was named");
-    assert!(matches!(record.source, CandidateSource::Dht { .. }), "{record:?}");
+    let record = found
+        .iter()
+        .find(|c| c.peer == holder.net.local_peer())
+        .expect("the holder was named");
+    assert!(
+        matches!(record.source, CandidateSource::Dht { .. }),
+        "{record:?}"
+    );
     assert!(session.report().providers >= 1);
 }
 
@@ -154,9 +200,26 @@ async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
     meet(&b.net, &a.net).await;
     let late = blocks(1, 5000);
     let cid = *late[0].cid();
-    let error = b.exchange.fetch(&cid, Duration::from_millis(400)).await.unwrap_err();
-    assert!(matches!(error, ExchangeError::NotFound { asked: 1, providers: 0, .. }), "{error}");
-    assert!(error.to_string().contains("asked 1 connected peers"), "{error}");
+    let error = b
+        .exchange
+        .fetch(&cid, Duration::from_millis(400))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            error,
+            ExchangeError::NotFound {
+                asked: 1,
+                providers: 0,
+                ..
+            }
+        ),
+        "{error}"
+    );
+    assert!(
+        error.to_string().contains("asked 1 connected peers"),
+        "{error}"
+    );
     assert_eq!(b.exchange.stat().wants, 0);
 
     let session = b.exchange.session(&cid);
@@ -191,18 +254,26 @@ impl Raw {
                 let out = out.clone();
                 group.spawn("raw stream", async move {
                     while let Ok(Some(length)) = frame::read_length(&mut inbound.stream).await {
-                        let Ok(body) = frame::read_body(&mut inbound.stream, length).await else { return };
+                        let Ok(body) = frame::read_body(&mut inbound.stream, length).await else {
+                            return;
+                        };
                         let _ = out.send((inbound.peer, decode(body).unwrap())).await;
                     }
                 });
             }
         });
-        Raw { net, messages, tasks }
+        Raw {
+            net,
+            messages,
+            tasks,
+        }
     }
 
     /// Sends a message on a new stream, as Go nodes do.
     async fn send(&self, to: PeerId, protocols: &[&'static str], segments: Vec<Bytes>) {
-        let (_, mut stream) = soon("open", self.net.streams().open(to, protocols, Class::Bulk)).await.unwrap();
+        let (_, mut stream) = soon("open", self.net.streams().open(to, protocols, Class::Bulk))
+            .await
+            .unwrap();
         frame::write_segments(&mut stream, &segments).await.unwrap();
         stream.close().await.unwrap();
     }
@@ -224,8 +295,16 @@ impl Drop for Raw {
 }
 
 fn reply(blocks: &[Block], presences: &[(Cid, bool)], version: Version) -> Vec<Bytes> {
-    let blocks = blocks.iter().map(|b| (*b.cid(), b.data().clone())).collect();
-    Reply { blocks, presences: presences.to_vec(), pending_bytes: 0 }.encode(version)
+    let blocks = blocks
+        .iter()
+        .map(|b| (*b.cid(), b.data().clone()))
+        .collect();
+    Reply {
+        blocks,
+        presences: presences.to_vec(),
+        pending_bytes: 0,
+    }
+    .encode(version)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -241,7 +320,11 @@ async fn a_stream_for_every_reply_is_fine() {
         while served < want.len() {
             let (from, entries) = peer.next_wants().await;
             for entry in entries.into_iter().filter(|e| !e.cancel) {
-                let block = want.iter().find(|b| *b.cid() == entry.cid).cloned().unwrap();
+                let block = want
+                    .iter()
+                    .find(|b| *b.cid() == entry.cid)
+                    .cloned()
+                    .unwrap();
                 let segments = match entry.kind {
                     WantKind::Have => reply(&[], &[(entry.cid, true)], Version::V1_2),
                     WantKind::Block => {
@@ -260,7 +343,8 @@ async fn a_stream_for_every_reply_is_fine() {
 /// Replies like boxo's server: each wanted block is sent once, on a new stream, eight at a time. Every `reset`th
 /// stream is reset in the middle of its message.
 async fn serve_like_boxo(peer: &mut Raw, all: &[Block], reset: usize) {
-    let all: std::collections::HashMap<Cid, Block> = all.iter().map(|b| (*b.cid(), b.clone())).collect();
+    let all: std::collections::HashMap<Cid, Block> =
+        all.iter().map(|b| (*b.cid(), b.clone())).collect();
     let workers = Arc::new(tokio::sync::Semaphore::new(8));
     let mut count = 0;
     loop {
@@ -268,14 +352,20 @@ async fn serve_like_boxo(peer: &mut Raw, all: &[Block], reset: usize) {
         for entry in entries.into_iter().filter(|e| !e.cancel) {
             let segments = match entry.kind {
                 WantKind::Have => reply(&[], &[(entry.cid, true)], Version::V1_2),
-                WantKind::Block => reply(std::slice::from_ref(&all[&entry.cid]), &[], Version::V1_2),
+                WantKind::Block => {
+                    reply(std::slice::from_ref(&all[&entry.cid]), &[], Version::V1_2)
+                }
             };
             count += 1;
             let lost = reset > 0 && count % reset == 0;
             let permit = workers.clone().acquire_owned().await.unwrap();
             let net = peer.net.clone();
             peer.tasks.spawn("reply", async move {
-                let (_, mut stream) = net.streams().open(from, PROTOCOLS, Class::Bulk).await.unwrap();
+                let (_, mut stream) = net
+                    .streams()
+                    .open(from, PROTOCOLS, Class::Bulk)
+                    .await
+                    .unwrap();
                 if lost {
                     // Dropping an open stream resets it.
                     let _ = frame::write_segments(&mut stream, &segments[..1]).await;
@@ -301,7 +391,11 @@ async fn a_large_file_is_fetched_from_a_peer_that_replies_like_boxo() {
         () = serve_like_boxo(&mut peer, &want, 0) => {}
     }
     let stat = node.exchange.stat();
-    assert_eq!((stat.blocks_received, stat.wants, stat.unasked_blocks), (240, 0, 0), "{stat:?}");
+    assert_eq!(
+        (stat.blocks_received, stat.wants, stat.unasked_blocks),
+        (240, 0, 0),
+        "{stat:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -312,8 +406,14 @@ async fn reset_replies_are_requested_again_also_after_a_failed_fetch() {
     let want = blocks(90, 20_000);
     meet(&node.net, &peer.net).await;
     // Without replies the fetch fails, which must not exclude the only peer.
-    let failed = node.exchange.fetch(want[0].cid(), Duration::from_secs(4)).await;
-    assert!(matches!(failed, Err(ExchangeError::NotFound { asked: 1, .. })), "{failed:?}");
+    let failed = node
+        .exchange
+        .fetch(want[0].cid(), Duration::from_secs(4))
+        .await;
+    assert!(
+        matches!(failed, Err(ExchangeError::NotFound { asked: 1, .. })),
+        "{failed:?}"
+    );
     let session = node.exchange.session(want[0].cid());
     tokio::select! {
         () = fetch_all(&session, &want) => {}
@@ -339,8 +439,17 @@ async fn old_versions_fetch_and_serve() {
         let fetching = async { soon("the block", session.get(theirs.cid())).await.unwrap() };
         let serving = async {
             let (from, entries) = peer.next_wants().await;
-            assert!(entries.iter().all(|e| e.kind == WantKind::Block && !e.send_dont_have));
-            peer.send(from, name, reply(std::slice::from_ref(&theirs), &[], version)).await;
+            assert!(
+                entries
+                    .iter()
+                    .all(|e| e.kind == WantKind::Block && !e.send_dont_have)
+            );
+            peer.send(
+                from,
+                name,
+                reply(std::slice::from_ref(&theirs), &[], version),
+            )
+            .await;
         };
         let (data, ()) = tokio::join!(fetching, serving);
         assert_eq!(data, theirs.data());
@@ -373,8 +482,19 @@ async fn an_absent_cid_answers_dont_have() {
     meet(&peer.net, &node.net).await;
     let absent = *blocks(1, 50)[0].cid();
     for kind in [WantKind::Block, WantKind::Have] {
-        let entry = WantlistEntry { cid: absent, priority: 1, kind, cancel: false, send_dont_have: true };
-        peer.send(node.net.local_peer(), PROTOCOLS, vec![encode_wants(&[entry], false, Version::V1_2)]).await;
+        let entry = WantlistEntry {
+            cid: absent,
+            priority: 1,
+            kind,
+            cancel: false,
+            send_dont_have: true,
+        };
+        peer.send(
+            node.net.local_peer(),
+            PROTOCOLS,
+            vec![encode_wants(&[entry], false, Version::V1_2)],
+        )
+        .await;
         let (_, message) = soon("the answer", peer.messages.recv()).await.unwrap();
         assert_eq!(message.presences, [(absent, false)]);
     }
@@ -389,7 +509,12 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
     meet(&node.net, &liar.net).await;
     // Unrequested blocks, before any is wanted.
     let junk = blocks(40, 7777);
-    liar.send(node.net.local_peer(), PROTOCOLS, reply(&junk[30..], &[], Version::V1_2)).await;
+    liar.send(
+        node.net.local_peer(),
+        PROTOCOLS,
+        reply(&junk[30..], &[], Version::V1_2),
+    )
+    .await;
     let session = node.exchange.session(want[0].cid());
     let lying = async {
         // It sends HAVE, then other blocks than the requested ones.
@@ -402,7 +527,10 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
                 };
                 liar.send(from, PROTOCOLS, segments).await;
             }
-            if entries.iter().any(|e| e.kind == WantKind::Block && !e.cancel) {
+            if entries
+                .iter()
+                .any(|e| e.kind == WantKind::Block && !e.cancel)
+            {
                 break;
             }
         }
@@ -415,8 +543,14 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
     for block in &junk {
         assert!(want.contains(block) || !node.blocks.has(block.cid()).await.unwrap());
     }
-    let (bad, good) = (node.routing.score(&liar.net.local_peer()), node.routing.score(&honest.net.local_peer()));
-    assert!(bad.value < good.value && bad.unasked_bytes > 0.0, "{bad:?} {good:?}");
+    let (bad, good) = (
+        node.routing.score(&liar.net.local_peer()),
+        node.routing.score(&honest.net.local_peer()),
+    );
+    assert!(
+        bad.value < good.value && bad.unasked_bytes > 0.0,
+        "{bad:?} {good:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -435,13 +569,21 @@ async fn malformed_messages_close_only_their_stream() {
     ];
     for protocol in PROTOCOLS.chunks(1) {
         for payload in &payloads {
-            let opening = malformed_peer.net.streams().open(node.net.local_peer(), protocol, Class::Bulk);
+            let opening =
+                malformed_peer
+                    .net
+                    .streams()
+                    .open(node.net.local_peer(), protocol, Class::Bulk);
             let (_, mut stream) = soon("open", opening).await.unwrap();
             // The node may reset the stream before the payload is written.
             let _ = stream.write_all(payload).await;
             let _ = stream.close().await;
             let mut answer = Vec::new();
-            let _ = soon("the end", futures::AsyncReadExt::read_to_end(&mut stream, &mut answer)).await;
+            let _ = soon(
+                "the end",
+                futures::AsyncReadExt::read_to_end(&mut stream, &mut answer),
+            )
+            .await;
             assert!(answer.is_empty(), "{protocol:?}: {answer:?}");
         }
     }
@@ -466,7 +608,12 @@ async fn the_wantlist_of_a_disconnected_peer_is_removed() {
     for _ in 0..20 {
         let peer = Raw::new(PROTOCOLS).await;
         meet(&peer.net, &node.net).await;
-        peer.send(node.net.local_peer(), PROTOCOLS, vec![encode_wants(&entries, true, Version::V1_2)]).await;
+        peer.send(
+            node.net.local_peer(),
+            PROTOCOLS,
+            vec![encode_wants(&entries, true, Version::V1_2)],
+        )
+        .await;
         peer.net.peers().disconnect(node.net.local_peer());
         soon("the end", async {
             while node.net.peers().is_connected(&peer.net.local_peer()) {
@@ -491,8 +638,19 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
     // So large that each write takes few blocks, which gives more events than a receiver may lag behind.
     let many = blocks(48, 1 << 20);
     let (first, last) = (*many[0].cid(), many[47].cid());
-    let entry = WantlistEntry { cid: first, priority: 1, kind: WantKind::Block, cancel: false, send_dont_have: false };
-    peer.send(node.net.local_peer(), PROTOCOLS, vec![encode_wants(&[entry], true, Version::V1_2)]).await;
+    let entry = WantlistEntry {
+        cid: first,
+        priority: 1,
+        kind: WantKind::Block,
+        cancel: false,
+        send_dont_have: false,
+    };
+    peer.send(
+        node.net.local_peer(),
+        PROTOCOLS,
+        vec![encode_wants(&[entry], true, Version::V1_2)],
+    )
+    .await;
     let session = node.exchange.session(&first);
     let storing = async {
         soon("the wants", async {
@@ -507,14 +665,23 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
         // On a single thread no task can receive the events before all are sent.
         let begun = crate::base::time::now();
         while !events.try_recv().is_ok_and(|cids| cids.contains(last)) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "the blocks were never stored");
+            assert!(
+                begun.elapsed() < Duration::from_secs(60),
+                "the blocks were never stored"
+            );
             std::thread::yield_now();
         }
         storing.await;
     };
     let (got, ()) = tokio::join!(soon("the block here", session.get(&first)), storing);
     assert_eq!(got.unwrap(), many[0].data());
-    while soon("the block there", peer.messages.recv()).await.unwrap().1.blocks.is_empty() {}
+    while soon("the block there", peer.messages.recv())
+        .await
+        .unwrap()
+        .1
+        .blocks
+        .is_empty()
+    {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -576,8 +743,14 @@ async fn a_stalling_provider_ranks_last_also_after_a_restart() {
     // On a busy machine the good peer may be late, and some blocks are hedged.
     let late = exchange.stat().hedges > 0;
     while let Ok((from, message)) = stalling.messages.try_recv() {
-        let asked = message.entries.iter().any(|e| e.kind == WantKind::Block && !e.cancel);
-        assert!(late || from != net.local_peer() || !asked, "the stalling one was asked: {message:?}");
+        let asked = message
+            .entries
+            .iter()
+            .any(|e| e.kind == WantKind::Block && !e.cancel);
+        assert!(
+            late || from != net.local_peer() || !asked,
+            "the stalling one was asked: {message:?}"
+        );
     }
     tasks.stop();
 }

@@ -27,18 +27,31 @@ pub(super) struct Waiters {
 
 impl Waiters {
     /// Adds a waiter; returns its id for [`Waiters::remove`] and the receiver of the outcome.
-    pub(super) fn add(&mut self, session: SessionId, cid: Cid) -> (u64, oneshot::Receiver<Outcome>) {
+    pub(super) fn add(
+        &mut self,
+        session: SessionId,
+        cid: Cid,
+    ) -> (u64, oneshot::Receiver<Outcome>) {
         let (done, outcome) = oneshot::channel();
         self.next += 1;
-        self.waiting.entry(*cid.hash()).or_default().push(Waiter { id: self.next, session, cid, done });
+        self.waiting.entry(*cid.hash()).or_default().push(Waiter {
+            id: self.next,
+            session,
+            cid,
+            done,
+        });
         (self.next, outcome)
     }
 
     /// Removes a waiter. True when no other waiter of its session wants this CID.
     pub(super) fn remove(&mut self, session: SessionId, cid: &Cid, id: u64) -> bool {
-        let Some(waiters) = self.waiting.get_mut(cid.hash()) else { return false };
+        let Some(waiters) = self.waiting.get_mut(cid.hash()) else {
+            return false;
+        };
         waiters.retain(|waiter| waiter.id != id);
-        let last = !waiters.iter().any(|waiter| waiter.session == session && waiter.cid == *cid);
+        let last = !waiters
+            .iter()
+            .any(|waiter| waiter.session == session && waiter.cid == *cid);
         if waiters.is_empty() {
             self.waiting.remove(cid.hash());
         }

@@ -24,16 +24,24 @@ const MAX_ENTRIES: usize = 512;
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 /// An idle stream is closed after this time if the peer's wantlist is empty.
 const IDLE: Duration = Duration::from_secs(60);
-const RETRY: Backoff = Backoff { base: Duration::from_millis(100), max: Duration::from_secs(5) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(100),
+    max: Duration::from_secs(5),
+};
 /// Failures in a row after which the peer counts as disconnected.
 const MAX_FAILURES: u32 = 4;
 
 /// Wakes the writer of `peer`, or starts it.
 pub(super) fn wake(inner: &Arc<Inner>, peer: PeerId) {
-    let mut writers = inner.want_writers.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut writers = inner
+        .want_writers
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let notify = writers.entry(peer).or_insert_with(|| {
         let notify = Arc::new(Notify::new());
-        inner.tasks.spawn("bitswap wants", write(inner.clone(), peer, notify.clone()));
+        inner
+            .tasks
+            .spawn("bitswap wants", write(inner.clone(), peer, notify.clone()));
         notify
     });
     notify.notify_one();
@@ -45,8 +53,10 @@ async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
     loop {
         // Lets concurrent fetches add their entries to the same message.
         tokio::task::yield_now().await;
-        let Some((entries, full)) = inner.with_client(|client, _| client.drain(&peer, MAX_ENTRIES)) else {
-            if tokio::time::timeout(IDLE, notify.notified()).await.is_err() && retire(&inner, &peer) {
+        let Some((entries, full)) = inner.with_client(|client, _| client.drain(&peer, MAX_ENTRIES))
+        else {
+            if tokio::time::timeout(IDLE, notify.notified()).await.is_err() && retire(&inner, &peer)
+            {
                 break;
             }
             continue;
@@ -79,7 +89,10 @@ async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
 
 /// Removes the writer if the peer's wantlist is empty; the next entry starts a new one.
 fn retire(inner: &Arc<Inner>, peer: &PeerId) -> bool {
-    let mut writers = inner.want_writers.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut writers = inner
+        .want_writers
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let idle = inner.fetching().client.is_idle(peer);
     if idle {
         writers.remove(peer);
@@ -96,7 +109,11 @@ async fn send(
 ) -> Result<(), NetError> {
     if stream.is_none() {
         // Nearly every peer speaks the newest version, so the first message does not wait for the negotiation.
-        let io = inner.net.streams().propose(peer, PROTOCOLS[0], Some(Class::Bulk)).await?;
+        let io = inner
+            .net
+            .streams()
+            .propose(peer, PROTOCOLS[0], Some(Class::Bulk))
+            .await?;
         *stream = Some((Version::of(PROTOCOLS[0]), io));
         match write_message(inner, peer, stream, entries, full).await {
             Err(NetError::Closed { .. }) => *stream = None,
@@ -122,10 +139,16 @@ async fn write_message(
     });
     match written.await {
         Ok(Ok(())) => {
-            inner.counters.messages_sent.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            inner
+                .counters
+                .messages_sent
+                .fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             Ok(())
         }
         Ok(Err(_)) => Err(NetError::Closed { peer }),
-        Err(_) => Err(NetError::Timeout { what: "writing wants", limit: WRITE_LIMIT }),
+        Err(_) => Err(NetError::Timeout {
+            what: "writing wants",
+            limit: WRITE_LIMIT,
+        }),
     }
 }

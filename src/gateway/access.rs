@@ -21,11 +21,17 @@ const NO_CREDENTIALS: &str = "this gateway is private; open a link from 'ipfs-ki
 
 impl Gateway {
     /// The route that a request may take. It is decided before any lookup, so a refusal says nothing about the content.
-    pub(super) async fn authorize(&self, request: &Parts, url: Url<'_>, route: Route) -> Result<Route> {
+    pub(super) async fn authorize(
+        &self,
+        request: &Parts,
+        url: Url<'_>,
+        route: Route,
+    ) -> Result<Route> {
         let is_private = self.node.is_private();
 
         // A link must not put content on the origin of a site.
-        let takes_links = matches!(route, Route::Other) || (is_private && matches!(route, Route::Unlisted(_)));
+        let takes_links =
+            matches!(route, Route::Other) || (is_private && matches!(route, Route::Unlisted(_)));
         if let Some(link) = url.path.strip_prefix(share::PREFIX).filter(|_| takes_links) {
             return self.route_link(link);
         }
@@ -38,30 +44,51 @@ impl Gateway {
             return Ok(Route::Other);
         }
         if !request.headers.contains_key(header::AUTHORIZATION) {
-            return Err(GatewayError::Refused(StatusCode::UNAUTHORIZED, NO_CREDENTIALS.into()));
+            return Err(GatewayError::Refused(
+                StatusCode::UNAUTHORIZED,
+                NO_CREDENTIALS.into(),
+            ));
         }
         let checked = (self.check_token)(request.headers.clone()).await;
-        checked.map(|()| route).map_err(|(status, why)| GatewayError::Refused(status, why))
+        checked
+            .map(|()| route)
+            .map_err(|(status, why)| GatewayError::Refused(status, why))
     }
 
     fn route_link(&self, path: &str) -> Result<Route> {
         let (link, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
         let root = self.node.verify_link(link);
-        let root = root.map_err(|error| GatewayError::Refused(StatusCode::FORBIDDEN, error.to_string()))?;
+        let root =
+            root.map_err(|error| GatewayError::Refused(StatusCode::FORBIDDEN, error.to_string()))?;
 
         let content = ContentPath::new(Root::Cid(root), &root.to_string(), rest)?;
-        Ok(Route::Content(Box::new(content), Mount::Link(format!("{}{link}", share::PREFIX))))
+        Ok(Route::Content(
+            Box::new(content),
+            Mount::Link(format!("{}{link}", share::PREFIX)),
+        ))
     }
 }
 
 /// Keeps a private node's response out of shared caches, and its link from other sites.
 pub(super) fn protect(status: StatusCode, headers: &mut HeaderMap) {
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
-    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    headers.append(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("Authorization"));
+    headers.insert(
+        header::CACHE_CONTROL,
+        HeaderValue::from_static("private, no-cache"),
+    );
+    headers.insert(
+        header::REFERRER_POLICY,
+        HeaderValue::from_static("no-referrer"),
+    );
+    headers.append(
+        header::ACCESS_CONTROL_ALLOW_HEADERS,
+        HeaderValue::from_static("Authorization"),
+    );
 
     // With Basic, a browser would add the token to the requests of every page on this origin.
     if status == StatusCode::UNAUTHORIZED {
-        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(r#"Bearer realm="ipfs-kit""#));
+        headers.insert(
+            header::WWW_AUTHENTICATE,
+            HeaderValue::from_static(r#"Bearer realm="ipfs-kit""#),
+        );
     }
 }

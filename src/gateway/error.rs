@@ -21,7 +21,10 @@ pub(crate) enum StartError {
         "the gateway cannot listen on {address}: {source}; choose another address with --gateway 127.0.0.1:PORT or the \
          setting gateway.address, or turn it off with --gateway off"
     )]
-    Listen { address: SocketAddr, source: io::Error },
+    Listen {
+        address: SocketAddr,
+        source: io::Error,
+    },
     #[error("gateway.certificate: {0}")]
     Tls(#[from] WebError),
     #[error("cannot write {}: {source}", path.display())]
@@ -31,7 +34,9 @@ pub(crate) enum StartError {
 impl HasKind for StartError {
     fn kind(&self) -> Kind {
         match self {
-            StartError::Listen { source, .. } | StartError::UrlFile { source, .. } => HasKind::kind(source),
+            StartError::Listen { source, .. } | StartError::UrlFile { source, .. } => {
+                HasKind::kind(source)
+            }
             StartError::Tls(error) => error.kind(),
         }
     }
@@ -50,7 +55,9 @@ pub(super) enum GatewayError {
     BadPath { path: String, reason: String },
     #[error("the gateway only reads: it answers GET, HEAD and OPTIONS")]
     Method,
-    #[error("this gateway does not serve the host '{0}'; its setting gateway.hosts lists those that it serves")]
+    #[error(
+        "this gateway does not serve the host '{0}'; its setting gateway.hosts lists those that it serves"
+    )]
     UnknownHost(String),
     #[error("this is an IPFS gateway; content is at /ipfs/CID and /ipns/NAME")]
     NoRoute,
@@ -60,14 +67,19 @@ pub(super) enum GatewayError {
     NoEntry { parent: String, name: String },
     #[error("{0} is not stored on this node; the network was not asked")]
     NotStored(Box<Cid>),
-    #[error("{0} is not among the pins of this gateway's cluster; a file in a pinned folder is at /ipfs/FOLDER/NAME")]
+    #[error(
+        "{0} is not among the pins of this gateway's cluster; a file in a pinned folder is at /ipfs/FOLDER/NAME"
+    )]
     NotPinned(Box<Cid>),
     #[error("the cluster's pins cannot be looked up now")]
     Cluster(#[source] Option<Box<ClusterError>>),
     #[error(transparent)]
     Denied(#[from] Denied),
     #[error("this is {found}, which is not converted to {wanted}; ?format=raw returns its block")]
-    NotAcceptable { found: &'static str, wanted: &'static str },
+    NotAcceptable {
+        found: &'static str,
+        wanted: &'static str,
+    },
     #[error("the path ends inside the block {0}; only whole blocks are served")]
     InsideBlock(Box<Cid>),
     #[error("the range is outside the {size} bytes of the content")]
@@ -100,11 +112,15 @@ impl GatewayError {
             Self::Refused(status, _) => *status,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::UnknownHost(_) => StatusCode::MISDIRECTED_REQUEST,
-            Self::NoRoute | Self::NoSite(_) | Self::NoEntry { .. } | Self::NotStored(_) | Self::NotPinned(_) => {
-                StatusCode::NOT_FOUND
-            }
+            Self::NoRoute
+            | Self::NoSite(_)
+            | Self::NoEntry { .. }
+            | Self::NotStored(_)
+            | Self::NotPinned(_) => StatusCode::NOT_FOUND,
             Self::Cluster(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Denied(denied) => StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE),
+            Self::Denied(denied) => {
+                StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE)
+            }
             Self::NotAcceptable { .. } => StatusCode::NOT_ACCEPTABLE,
             Self::InsideBlock(_) => StatusCode::NOT_IMPLEMENTED,
             Self::Range { .. } => StatusCode::RANGE_NOT_SATISFIABLE,
@@ -141,7 +157,11 @@ impl From<DagError> for GatewayError {
 
 impl From<NameError> for GatewayError {
     fn from(error: NameError) -> Self {
-        if matches!(error, NameError::Store(_)) { Self::internal(&error) } else { Self::Name(Box::new(error)) }
+        if matches!(error, NameError::Store(_)) {
+            Self::internal(&error)
+        } else {
+            Self::Name(Box::new(error))
+        }
     }
 }
 

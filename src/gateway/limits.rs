@@ -48,7 +48,10 @@ pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
     let lists = headers.get_all("x-forwarded-for").into_iter().rev();
     for hop in lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b',')) {
         let hop = std::str::from_utf8(hop).unwrap_or_default().trim();
-        match hop.parse::<IpAddr>().or_else(|_| hop.parse().map(|address: SocketAddr| address.ip())) {
+        match hop
+            .parse::<IpAddr>()
+            .or_else(|_| hop.parse().map(|address: SocketAddr| address.ip()))
+        {
             Ok(address) if is_nearby(client) => client = address,
             _ => break,
         }
@@ -58,7 +61,12 @@ pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
 
 impl Limits {
     pub fn new(options: &GatewayOptions) -> Arc<Self> {
-        let GatewayOptions { max_requests, max_duration, timeout, .. } = *options;
+        let GatewayOptions {
+            max_requests,
+            max_duration,
+            timeout,
+            ..
+        } = *options;
         // Longer than the wait for one block, whose error says what was tried.
         let head_limit = 3 * timeout;
         Arc::new(Limits {
@@ -80,36 +88,67 @@ impl Limits {
             Poll::Ready(response) => (None, response?),
             Poll::Pending => {
                 let (slot, limit) = (self.acquire(client)?, self.head_limit);
-                let late = |_| GatewayError::Timeout { what: "finding the content".into(), limit };
-                (Some(slot), tokio::time::timeout(limit, respond).await.map_err(late)??)
+                let late = |_| GatewayError::Timeout {
+                    what: "finding the content".into(),
+                    limit,
+                };
+                (
+                    Some(slot),
+                    tokio::time::timeout(limit, respond).await.map_err(late)??,
+                )
             }
         };
-        if response.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES) {
+        if response
+            .body()
+            .size_hint()
+            .upper()
+            .is_some_and(|bytes| bytes <= SMALL_BYTES)
+        {
             return Ok(response);
         }
         let slot = Arc::new(slot.map_or_else(|| self.acquire(client), Ok)?);
-        let deadline = self.max_duration.map(|limit| Box::pin(tokio::time::sleep(limit)));
-        Ok(response.map(|body| Body::new(LimitedBody { body, slot, deadline, failure: None })))
+        let deadline = self
+            .max_duration
+            .map(|limit| Box::pin(tokio::time::sleep(limit)));
+        Ok(response.map(|body| {
+            Body::new(LimitedBody {
+                body,
+                slot,
+                deadline,
+                failure: None,
+            })
+        }))
     }
 
     fn acquire(self: &Arc<Self>, client: IpAddr) -> Result<Slot> {
-        let share = if is_nearby(client) { self.max_requests } else { self.max_requests.div_ceil(4) };
+        let share = if is_nearby(client) {
+            self.max_requests
+        } else {
+            self.max_requests.div_ceil(4)
+        };
         let client = match client.to_canonical() {
             // One client has a whole /64.
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
             ip => ip,
         };
         let mut by_client = self.by_client();
-        if self.in_use.get() >= self.max_requests as i64 || by_client.get(&client).is_some_and(|own| *own >= share) {
+        if self.in_use.get() >= self.max_requests as i64
+            || by_client.get(&client).is_some_and(|own| *own >= share)
+        {
             return Err(GatewayError::Busy);
         }
         *by_client.entry(client).or_default() += 1;
         self.in_use.inc();
-        Ok(Slot { limits: self.clone(), client })
+        Ok(Slot {
+            limits: self.clone(),
+            client,
+        })
     }
 
     fn by_client(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.by_client.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_client
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -153,9 +192,18 @@ impl HttpBody for LimitedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
-            self.failure = Some(axum::Error::new("the response took longer than gateway.max_duration"));
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self
+            .deadline
+            .as_mut()
+            .is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready())
+        {
+            self.failure = Some(axum::Error::new(
+                "the response took longer than gateway.max_duration",
+            ));
         }
         if let Some(error) = self.failure.take() {
             tracing::debug!(%error, "a response of the gateway is cut off");
@@ -163,7 +211,12 @@ impl HttpBody for LimitedBody {
         }
         match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Ok(frame)) => {
-                let hold = |piece| Bytes::from_owner(HeldPiece { piece, _slot: self.slot.clone() });
+                let hold = |piece| {
+                    Bytes::from_owner(HeldPiece {
+                        piece,
+                        _slot: self.slot.clone(),
+                    })
+                };
                 Poll::Ready(Some(Ok(frame.map_data(hold))))
             }
             // The server discards its buffer at an error; it gets a turn to send that first.
@@ -188,9 +241,27 @@ mod tests {
     #[test]
     fn a_public_client_gets_a_quarter_of_the_slots() {
         let (head_limit, max_duration, in_use, by_client) = Default::default();
-        let limits = Arc::new(Limits { max_requests: 8, head_limit, max_duration, in_use, by_client });
-        let all = |client: &str| Vec::from_iter(std::iter::from_fn(|| limits.acquire(client.parse().unwrap()).ok()));
-        let held = ["2001:db8::1", "2001:db8::2", "192.0.2.1", "::ffff:192.0.2.1", "10.0.0.1", "::1"].map(all);
+        let limits = Arc::new(Limits {
+            max_requests: 8,
+            head_limit,
+            max_duration,
+            in_use,
+            by_client,
+        });
+        let all = |client: &str| {
+            Vec::from_iter(std::iter::from_fn(|| {
+                limits.acquire(client.parse().unwrap()).ok()
+            }))
+        };
+        let held = [
+            "2001:db8::1",
+            "2001:db8::2",
+            "192.0.2.1",
+            "::ffff:192.0.2.1",
+            "10.0.0.1",
+            "::1",
+        ]
+        .map(all);
         assert_eq!(held.each_ref().map(Vec::len), [2, 0, 2, 0, 4, 0]);
         drop(held);
         assert_eq!((limits.in_use.get(), limits.by_client().len()), (0, 0));

@@ -51,8 +51,14 @@ pub(crate) async fn start(
     let file = node.repo().dir().join(URL_FILE);
     // A killed daemon leaves it behind.
     let _ = std::fs::remove_file(&file);
-    let Some(address) = options.address else { return Ok(None) };
-    let tls = options.tls.as_ref().map(|(certificate, key)| Tls::load(certificate, key)).transpose()?;
+    let Some(address) = options.address else {
+        return Ok(None);
+    };
+    let tls = options
+        .tls
+        .as_ref()
+        .map(|(certificate, key)| Tls::load(certificate, key))
+        .transpose()?;
     let unusable = |source| StartError::Listen { address, source };
     let listener = match TcpListener::bind(address).await.map_err(unusable) {
         Err(error) if options.is_default_address => {
@@ -62,22 +68,40 @@ pub(crate) async fn start(
         bound => bound?,
     };
     let url = local_url(listener.local_addr().map_err(unusable)?, tls.is_some());
-    write_url(&file, &url).map_err(|source| StartError::UrlFile { path: file.clone(), source })?;
+    write_url(&file, &url).map_err(|source| StartError::UrlFile {
+        path: file.clone(),
+        source,
+    })?;
     let tasks = node.tasks().clone();
     node.tasks().spawn_graceful("gateway file", async move {
         tasks.stopped().await;
         let _ = std::fs::remove_file(file);
     });
     let gateway = Arc::new(Gateway::new(node.clone(), options, check_token));
-    let handler = web::handler(move |request, connection| gateway.clone().handle(request, connection));
-    accept(Server::new(listener, ServerOptions { tls, tunnels: true, ..ServerOptions::default() }), handler);
+    let handler =
+        web::handler(move |request, connection| gateway.clone().handle(request, connection));
+    accept(
+        Server::new(
+            listener,
+            ServerOptions {
+                tls,
+                tunnels: true,
+                ..ServerOptions::default()
+            },
+        ),
+        handler,
+    );
     Ok(Some(url))
 }
 
 /// The URL under which a program on this machine reaches the listener.
 fn local_url(mut address: SocketAddr, tls: bool) -> String {
     if address.ip().is_unspecified() {
-        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        address.set_ip(if address.is_ipv4() {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
     }
     format!("{}://{address}", if tls { "https" } else { "http" })
 }

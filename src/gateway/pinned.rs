@@ -77,11 +77,17 @@ impl Answer {
             return Cached::Unknown;
         }
         if now < self.asked + FRESH {
-            return Cached::Fresh { is_pinned: self.is_pinned };
+            return Cached::Fresh {
+                is_pinned: self.is_pinned,
+            };
         }
 
         self.asked = now;
-        if self.is_pinned { Cached::Stale } else { Cached::Unknown }
+        if self.is_pinned {
+            Cached::Stale
+        } else {
+            Cached::Unknown
+        }
     }
 }
 
@@ -93,7 +99,10 @@ impl Pinned {
             reported: LruCache::sparse(MAX_ROOTS),
             failed_report: None,
         };
-        Pinned { known: Mutex::new(known), lookups: Semaphore::new(CONCURRENT_LOOKUPS) }
+        Pinned {
+            known: Mutex::new(known),
+            lookups: Semaphore::new(CONCURRENT_LOOKUPS),
+        }
     }
 
     /// The pin that covers `cid`. Only blocks below a pin are read from `content`.
@@ -118,7 +127,12 @@ impl Pinned {
     }
 
     /// Follows the reports of other gateways up to a pin, and checks them on the way down.
-    async fn reported_pin_of(&self, cluster: &Cluster, content: &Content, cid: Cid) -> Result<Option<Arc<Cid>>> {
+    async fn reported_pin_of(
+        &self,
+        cluster: &Cluster,
+        content: &Content,
+        cid: Cid,
+    ) -> Result<Option<Arc<Cid>>> {
         let permit = self.lookups.acquire().await;
         let ancestors = cluster.shown_above(cid).await?;
         drop(permit);
@@ -179,7 +193,11 @@ impl Pinned {
     }
 
     async fn is_pinned(&self, cluster: &Cluster, root: Cid) -> Result<bool> {
-        let cached = self.known().roots.get_mut(&root).map(|answer| answer.consult(time::since_boot()));
+        let cached = self
+            .known()
+            .roots
+            .get_mut(&root)
+            .map(|answer| answer.consult(time::since_boot()));
         let lookup = || Box::pin(self.look_up(cluster, root));
         let is_pinned = match cached.unwrap_or(Cached::Unknown) {
             Cached::Fresh { is_pinned } => return Ok(is_pinned),
@@ -197,14 +215,23 @@ impl Pinned {
         };
 
         let now = time::since_boot();
-        self.known().roots.put(root, Answer { is_pinned, given: now, asked: now });
+        self.known().roots.put(
+            root,
+            Answer {
+                is_pinned,
+                given: now,
+                asked: now,
+            },
+        );
         Ok(is_pinned)
     }
 
     /// A subdomain has the CIDv1 of a root that may be pinned as CIDv0.
     async fn look_up(&self, cluster: &Cluster, root: Cid) -> Result<bool, ClusterError> {
         let _permit = self.lookups.acquire().await;
-        let v0 = Cid::new_v0(*root.hash()).ok().filter(|v0| v0.codec() == root.codec());
+        let v0 = Cid::new_v0(*root.hash())
+            .ok()
+            .filter(|v0| v0.codec() == root.codec());
         for spelling in v0.into_iter().chain([root]) {
             if cluster.pin_status_without_jobs(spelling).await?.is_some() {
                 return Ok(true);
@@ -223,7 +250,11 @@ fn v1(cid: Cid) -> Cid {
 }
 
 fn links_of(cid: &Cid, block: &[u8]) -> Vec<Cid> {
-    dag::links(cid, block).unwrap_or_default().into_iter().map(v1).collect()
+    dag::links(cid, block)
+        .unwrap_or_default()
+        .into_iter()
+        .map(v1)
+        .collect()
 }
 
 #[cfg(test)]
@@ -232,11 +263,18 @@ mod tests {
 
     #[test]
     fn asking_in_vain_does_not_extend_an_answer() {
-        let mut answer = Answer { is_pinned: true, given: Duration::ZERO, asked: Duration::ZERO };
+        let mut answer = Answer {
+            is_pinned: true,
+            given: Duration::ZERO,
+            asked: Duration::ZERO,
+        };
         let shortly_before = MAX_STALE - FRESH / 2;
 
         assert_eq!(answer.consult(shortly_before), Cached::Stale);
-        assert_eq!(answer.consult(shortly_before), Cached::Fresh { is_pinned: true });
+        assert_eq!(
+            answer.consult(shortly_before),
+            Cached::Fresh { is_pinned: true }
+        );
         assert_eq!(answer.consult(MAX_STALE), Cached::Unknown);
     }
 }

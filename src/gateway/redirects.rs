@@ -15,8 +15,14 @@ const MAX_TARGET_BYTES: usize = 32 * 1024;
 /// Encodes a match for a query or a host, where it must not end its part of the URL.
 const OUTSIDE_PATH: &AsciiSet = &UNRESERVED.remove(b'/');
 /// Keeps all that RFC 3986 allows in a path: encoded, it would make another URL.
-const IN_PATH: &AsciiSet =
-    &SEGMENT.remove(b'/').remove(b'!').remove(b'\'').remove(b'(').remove(b')').remove(b'*').remove(b';');
+const IN_PATH: &AsciiSet = &SEGMENT
+    .remove(b'/')
+    .remove(b'!')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')')
+    .remove(b'*')
+    .remove(b';');
 
 /// A line: `FROM TO [STATUS]`.
 #[derive(Debug)]
@@ -34,9 +40,15 @@ pub fn parse(file: &[u8]) -> Result<Vec<Rule>> {
     let (text, ..) = encoding_rs::UTF_8.decode(file);
     let mut rules = Vec::new();
     for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
-        let fields: Vec<&str> = line.split_whitespace().take_while(|field| !field.starts_with('#')).collect();
+        let fields: Vec<&str> = line
+            .split_whitespace()
+            .take_while(|field| !field.starts_with('#'))
+            .collect();
         if !fields.is_empty() {
-            rules.push(Rule::parse(&fields).map_err(|why| GatewayError::Redirects(format!("line {number}: {why}")))?);
+            rules.push(
+                Rule::parse(&fields)
+                    .map_err(|why| GatewayError::Redirects(format!("line {number}: {why}")))?,
+            );
         }
     }
     Ok(rules)
@@ -53,11 +65,26 @@ impl Rule {
             return Err("it is not UTF-8".into());
         }
         let status = match status.parse::<StatusCode>() {
-            Ok(status) if matches!(status.as_u16(), 200 | 301..=303 | 307 | 308 | 404 | 410 | 451) => status,
-            _ if status.ends_with('!') => return Err("forced redirects (with '!') are not supported".into()),
-            _ => return Err("the status must be 200, 301, 302, 303, 307, 308, 404, 410 or 451".into()),
+            Ok(status)
+                if matches!(
+                    status.as_u16(),
+                    200 | 301..=303 | 307 | 308 | 404 | 410 | 451
+                ) =>
+            {
+                status
+            }
+            _ if status.ends_with('!') => {
+                return Err("forced redirects (with '!') are not supported".into());
+            }
+            _ => {
+                return Err(
+                    "the status must be 200, 301, 302, 303, 307, 308, 404, 410 or 451".into(),
+                );
+            }
         };
-        let is_url = ["http://", "https://", "ipfs://", "ipns://"].iter().any(|scheme| to.starts_with(scheme));
+        let is_url = ["http://", "https://", "ipfs://", "ipns://"]
+            .iter()
+            .any(|scheme| to.starts_with(scheme));
         if !(to.starts_with('/') || is_url && status.is_redirection()) {
             return Err("TO must begin with '/'; a redirect may also lead to an http, https, ipfs or ipns URL".into());
         }
@@ -66,27 +93,50 @@ impl Rule {
             return Err("FROM must begin with '/' and may have '*' only at its end".into());
         }
         let mut segments = decode_segments(fixed).map_err(|error| error.to_string())?;
-        let splat_prefix = from.ends_with('*').then(|| segments.pop_if(|_| !fixed.ends_with('/')).unwrap_or_default());
-        if (0..segments.len()).any(|at| segments[at].starts_with(b":") && segments[..at].contains(&segments[at])) {
+        let splat_prefix = from.ends_with('*').then(|| {
+            segments
+                .pop_if(|_| !fixed.ends_with('/'))
+                .unwrap_or_default()
+        });
+        if (0..segments.len())
+            .any(|at| segments[at].starts_with(b":") && segments[..at].contains(&segments[at]))
+        {
             return Err("FROM has a placeholder twice".into());
         }
-        Ok(Rule { from: segments, splat_prefix, to: to.to_owned(), status })
+        Ok(Rule {
+            from: segments,
+            splat_prefix,
+            to: to.to_owned(),
+            status,
+        })
     }
 
     /// Where the rule sends a path, if it matches.
     pub fn target(&self, path: &[Vec<u8>], has_trailing_slash: bool) -> Option<String> {
         let (matched, rest) = path.split_at_checked(self.from.len())?;
         let pairs = self.from.iter().zip(matched);
-        if pairs.clone().any(|(pattern, name)| !pattern.starts_with(b":") && pattern != name) {
+        if pairs
+            .clone()
+            .any(|(pattern, name)| !pattern.starts_with(b":") && pattern != name)
+        {
             return None;
         }
         let mut values = Vec::new();
         if let Some(prefix) = &self.splat_prefix {
-            let first = rest.first().map_or(&[][..], Vec::as_slice).strip_prefix(prefix.as_slice())?;
-            let names = [first].into_iter().chain(rest.iter().skip(1).map(Vec::as_slice));
+            let first = rest
+                .first()
+                .map_or(&[][..], Vec::as_slice)
+                .strip_prefix(prefix.as_slice())?;
+            let names = [first]
+                .into_iter()
+                .chain(rest.iter().skip(1).map(Vec::as_slice));
             let mut splat = names.collect::<Vec<_>>().join(&b'/');
 
-            let ends_path = self.to.split(['?', '#']).next().is_some_and(|path| path.ends_with(":splat"));
+            let ends_path = self
+                .to
+                .split(['?', '#'])
+                .next()
+                .is_some_and(|path| path.ends_with(":splat"));
             if has_trailing_slash && ends_path && !splat.is_empty() {
                 splat.push(b'/');
             }
@@ -94,7 +144,9 @@ impl Rule {
         } else if !rest.is_empty() {
             return None;
         }
-        values.extend(pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, name.clone()))));
+        values.extend(
+            pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, name.clone()))),
+        );
         self.substitute(&values)
     }
 
@@ -102,10 +154,16 @@ impl Rule {
         let mut parts = self.to.split(':');
         let mut target = parts.next()?.to_owned();
         for part in parts {
-            let known = values.iter().filter(|(name, _)| !name.is_empty() && part.as_bytes().starts_with(name));
+            let known = values
+                .iter()
+                .filter(|(name, _)| !name.is_empty() && part.as_bytes().starts_with(name));
             match known.max_by_key(|(name, _)| name.len()) {
                 Some((name, value)) => {
-                    let encoded = if ends_in_path(&target) { IN_PATH } else { OUTSIDE_PATH };
+                    let encoded = if ends_in_path(&target) {
+                        IN_PATH
+                    } else {
+                        OUTSIDE_PATH
+                    };
                     target.extend(percent_encode(value, encoded));
                     target.push_str(part.get(name.len()..)?);
                 }
@@ -140,8 +198,13 @@ pub fn merge_query(target: &str, query: &str) -> String {
     let (target, fragment) = target.split_at(target.find('#').unwrap_or(target.len()));
     let (path, own) = target.split_once('?').unwrap_or((target, ""));
     let replaced: std::collections::HashSet<_> = query.split('&').map(name).collect();
-    let kept = own.split('&').filter(|pair| !pair.is_empty() && !replaced.contains(&name(pair)));
-    format!("{path}?{}{fragment}", kept.chain([query]).collect::<Vec<_>>().join("&"))
+    let kept = own
+        .split('&')
+        .filter(|pair| !pair.is_empty() && !replaced.contains(&name(pair)));
+    format!(
+        "{path}?{}{fragment}",
+        kept.chain([query]).collect::<Vec<_>>().join("&")
+    )
 }
 
 #[cfg(test)]
@@ -153,16 +216,28 @@ mod tests {
         for (rule, path, expected) in [
             ("\u{feff}/a/ /b # moved\r\n", "/a", Some("/b")),
             ("/a /b", "/a/c", None),
-            ("/:id/:id2 https://example.org:8/:id2/:id.html", "/:id2/y", Some("https://example.org:8/y/:id2.html")),
-            ("/s/:word /find?q=:word", "/s/a&b%0d%0a", Some("/find?q=a%26b%0D%0A")),
+            (
+                "/:id/:id2 https://example.org:8/:id2/:id.html",
+                "/:id2/y",
+                Some("https://example.org:8/y/:id2.html"),
+            ),
+            (
+                "/s/:word /find?q=:word",
+                "/s/a&b%0d%0a",
+                Some("/find?q=a%26b%0D%0A"),
+            ),
             ("/old/* /new/:splat", "/old/a/b", Some("/new/a/b")),
             ("/old/* /new/:splat", "/old", Some("/new/")),
             ("/old/* /new/:splat", "/older", None),
-            ("/old* /:splat", "/old/other.example", Some("/other.example")),
+            (
+                "/old* /:splat",
+                "/old/other.example",
+                Some("/other.example"),
+            ),
             ("/ä%20b /c", "/%C3%A4%20b", Some("/c")),
         ] {
-            let target =
-                parse(rule.as_bytes()).unwrap()[0].target(&decode_segments(path).unwrap(), path.ends_with('/'));
+            let target = parse(rule.as_bytes()).unwrap()[0]
+                .target(&decode_segments(path).unwrap(), path.ends_with('/'));
             assert_eq!(target.as_deref(), expected, "{rule} {path}");
         }
         assert_eq!(merge_query("/a?x=1&y=2#f", "y=3&z"), "/a?x=1&y=3&z#f");
@@ -170,9 +245,16 @@ mod tests {
 
     #[test]
     fn an_error_names_the_line() {
-        for rule in
-            ["/a", "a /b", "/*/a /b", "/a /b 301!", "/a /b 500", "/a javascript:x", "/a http://b 200", "/:a/:a /"]
-        {
+        for rule in [
+            "/a",
+            "a /b",
+            "/*/a /b",
+            "/a /b 301!",
+            "/a /b 500",
+            "/a javascript:x",
+            "/a http://b 200",
+            "/:a/:a /",
+        ] {
             let error = parse(format!("# comment\r\n\r\n{rule}").as_bytes()).unwrap_err();
             assert!(error.to_string().contains("line 3: "), "{rule}: {error}");
         }

@@ -63,7 +63,10 @@ impl Gateway {
     pub fn new(node: Node, options: GatewayOptions, check_token: TokenCheck) -> Self {
         let (content, names) = match options.serve {
             Serve::Local => (node.content().offline(), node.names().local()),
-            Serve::All | Serve::Cluster => (node.content().with_timeout(options.timeout), node.names().clone()),
+            Serve::All | Serve::Cluster => (
+                node.content().with_timeout(options.timeout),
+                node.names().clone(),
+            ),
         };
         let (limits, responses) = (Limits::new(&options), Family::default());
         if let Ok(online) = node.online() {
@@ -71,9 +74,16 @@ impl Gateway {
             let mut registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
             let registry = registry.sub_registry_with_prefix("ipfs_kit_gateway");
             registry.register("responses", "Responses of the gateway", responses.clone());
-            registry.register("requests", "Requests that count for gateway.max_requests", limits.in_use.clone());
+            registry.register(
+                "requests",
+                "Requests that count for gateway.max_requests",
+                limits.in_use.clone(),
+            );
         }
-        let (stored, routing) = (content.offline(), RoutingApi::new(&node).filter(|_| options.routing));
+        let (stored, routing) = (
+            content.offline(),
+            RoutingApi::new(&node).filter(|_| options.routing),
+        );
         let sites = Sites::new(names.clone(), &options.hosts);
         Gateway {
             stored,
@@ -96,7 +106,12 @@ impl Gateway {
             Remote::Tcp(address) => address.ip(),
             Remote::Unix { .. } => Ipv4Addr::LOCALHOST.into(),
         };
-        let forwarded = |name: &'static str| header_text(&request.headers, name)?.split(',').next().map(str::trim);
+        let forwarded = |name: &'static str| {
+            header_text(&request.headers, name)?
+                .split(',')
+                .next()
+                .map(str::trim)
+        };
         // From other clients it could poison a cache in front of the gateway.
         let forwarded_host = forwarded("x-forwarded-host").filter(|_| is_nearby(client));
         let host = forwarded_host
@@ -108,30 +123,53 @@ impl Gateway {
             path: request.uri.path(),
             query: request.uri.query().unwrap_or_default(),
         };
-        let outcome = self.limits.run(visitor(client, &request.headers), pin!(self.respond(&request, url, body))).await;
+        let outcome = self
+            .limits
+            .run(
+                visitor(client, &request.headers),
+                pin!(self.respond(&request, url, body)),
+            )
+            .await;
         let mut response = outcome.unwrap_or_else(|error| reply::failure(&request, url, &error));
         if request.method == Method::HEAD {
             response = response.map(|_| reply::no_body());
         }
         let headers = response.headers_mut();
         if !headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
-            headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, const { HeaderValue::from_static("*") });
+            headers.insert(
+                header::ACCESS_CONTROL_ALLOW_ORIGIN,
+                const { HeaderValue::from_static("*") },
+            );
             headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
             headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
         }
-        let vary = if forwarded_host.is_some() { "Accept, X-Forwarded-Host" } else { "Accept" };
+        let vary = if forwarded_host.is_some() {
+            "Accept, X-Forwarded-Host"
+        } else {
+            "Accept"
+        };
         headers.insert(header::VARY, HeaderValue::from_static(vary));
         if self.node.is_private() {
             access::protect(response.status(), response.headers_mut());
         }
         reply::fit_for_proxies(response.headers_mut());
-        self.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
+        self.responses
+            .get_or_create(&[("status", response.status().as_u16())])
+            .inc();
         response
     }
 
-    async fn respond(self: &Arc<Self>, request: &Parts, url: Url<'_>, body: Body) -> Result<Response> {
-        let route = match self.authorize(request, url, route(&self.options.hosts, url)?).await? {
+    async fn respond(
+        self: &Arc<Self>,
+        request: &Parts,
+        url: Url<'_>,
+        body: Body,
+    ) -> Result<Response> {
+        let route = match self
+            .authorize(request, url, route(&self.options.hosts, url)?)
+            .await?
+        {
             Route::Unlisted(domain) => self.route_unlisted(&domain, url).await?,
             route => route,
         };
@@ -141,9 +179,11 @@ impl Gateway {
             return Ok(Box::pin(routing.respond(request, body)).await);
         }
         match route {
-            _ if request.method == Method::OPTIONS => {
-                Ok((StatusCode::NO_CONTENT, [(header::ACCESS_CONTROL_MAX_AGE, "86400")]).into_response())
-            }
+            _ if request.method == Method::OPTIONS => Ok((
+                StatusCode::NO_CONTENT,
+                [(header::ACCESS_CONTROL_MAX_AGE, "86400")],
+            )
+                .into_response()),
             _ if !matches!(request.method, Method::GET | Method::HEAD) => Err(GatewayError::Method),
             Route::Content(path, mount) => reply::content(self, request, url, &path, &mount).await,
             Route::Redirect(status, location) => Ok(reply::redirect(status, &location)),
@@ -153,7 +193,9 @@ impl Gateway {
     }
 
     async fn route_unlisted(&self, domain: &Name, url: Url<'_>) -> Result<Route> {
-        let is_gateway_path = url.path.starts_with("/ipfs/") || url.path.starts_with("/ipns/") || self.is_routing(url);
+        let is_gateway_path = url.path.starts_with("/ipfs/")
+            || url.path.starts_with("/ipns/")
+            || self.is_routing(url);
         if is_gateway_path && !self.sites.is_site(domain).await {
             return url.route_as(HostKind::Path);
         }
@@ -162,7 +204,9 @@ impl Gateway {
             Ok(_) => return url.route_as(HostKind::DnsLink),
             Err(GatewayError::Name(why)) => match &*why {
                 // It is a site whose DNSLink leads nowhere now. Other content must not get its origin.
-                NameError::Unresolved { name, .. } if **name != *domain || why.kind() == Kind::Invalid => {
+                NameError::Unresolved { name, .. }
+                    if **name != *domain || why.kind() == Kind::Invalid =>
+                {
                     return Err(GatewayError::Name(why));
                 }
                 _ if why.kind() == Kind::NotFound => GatewayError::NoSite(why),
@@ -187,8 +231,13 @@ impl Gateway {
         F: Future<Output = Result<T, NameError>>,
     {
         let limit = self.options.timeout;
-        let late = |_| GatewayError::Timeout { what: format!("resolving /ipns/{name}"), limit };
-        Ok(tokio::time::timeout(limit, Box::pin(lookup())).await.map_err(late)??)
+        let late = |_| GatewayError::Timeout {
+            what: format!("resolving /ipns/{name}"),
+            limit,
+        };
+        Ok(tokio::time::timeout(limit, Box::pin(lookup()))
+            .await
+            .map_err(late)??)
     }
 
     /// Errors if a deny list has the path `names` below `cid`.
@@ -209,7 +258,10 @@ impl Gateway {
         if list.is_empty() {
             return Ok(());
         }
-        let names: Vec<_> = names.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+        let names: Vec<_> = names
+            .iter()
+            .map(|name| String::from_utf8_lossy(name).into_owned())
+            .collect();
         Ok(list.check(root, &names)?)
     }
 }

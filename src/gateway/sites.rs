@@ -29,11 +29,17 @@ pub struct Sites {
 impl Sites {
     /// Also shields the listed sites from the lookups that visitors cause.
     pub fn new(names: Names, hosts: &Hosts) -> Self {
-        let listed = hosts.known.iter().filter(|(_, kind)| *kind == HostKind::DnsLink);
+        let listed = hosts
+            .known
+            .iter()
+            .filter(|(_, kind)| *kind == HostKind::DnsLink);
         for domain in listed.filter_map(|(host, _)| Name::parse(host).ok()) {
             names.reserve(domain);
         }
-        Sites { names, silent: Mutex::new(LruCache::sparse(MAX_HOSTS)) }
+        Sites {
+            names,
+            silent: Mutex::new(LruCache::sparse(MAX_HOSTS)),
+        }
     }
 
     /// Whether an unlisted host has a DNSLink, as far as is known soon. A late answer counts for later requests.
@@ -41,11 +47,18 @@ impl Sites {
         if self.names.has_link(host) {
             return true;
         }
-        if self.silent().get(host).is_some_and(|since| since.elapsed() < SILENT_TTL) {
+        if self
+            .silent()
+            .get(host)
+            .is_some_and(|since| since.elapsed() < SILENT_TTL)
+        {
             return false;
         }
 
-        let lookup = self.names.step(ContentPath { root: Root::Name(host.clone()), segments: Vec::new() });
+        let lookup = self.names.step(ContentPath {
+            root: Root::Name(host.clone()),
+            segments: Vec::new(),
+        });
         let Ok(link) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await else {
             self.silent().put(host.clone(), time::now());
             return false;

@@ -56,17 +56,30 @@ pub(crate) struct Api {
 
 impl Api {
     /// Reads the tokens and the certificate for an API whose TCP listener is at `bound`.
-    pub fn open(node: &Node, mut options: AccessOptions, bound: SocketAddr) -> Result<Api, ApiError> {
+    pub fn open(
+        node: &Node,
+        mut options: AccessOptions,
+        bound: SocketAddr,
+    ) -> Result<Api, ApiError> {
         options.requires_token |= !bound.ip().is_loopback();
         let tls = match (&options.certificate, &options.certificate_key) {
-            (Some(certificate), key) => Some(Tls::load(certificate, key.as_ref().unwrap_or(certificate))?),
+            (Some(certificate), key) => {
+                Some(Tls::load(certificate, key.as_ref().unwrap_or(certificate))?)
+            }
             (None, None) => None,
             (None, Some(_)) => return Err(ApiError::NoCertificate),
         };
         // Local commands have no token, and do not know the name in the certificate.
-        let for_commands = (options.requires_token || tls.is_some()).then(|| repo::api_socket(node.repo().dir()));
+        let for_commands =
+            (options.requires_token || tls.is_some()).then(|| repo::api_socket(node.repo().dir()));
         let socket = options.socket.clone().or(for_commands);
-        Ok(Api { node: node.clone(), access: Arc::new(Access::open(node, options)?), bound, tls, socket })
+        Ok(Api {
+            node: node.clone(),
+            access: Arc::new(Access::open(node, options)?),
+            bound,
+            tls,
+            socket,
+        })
     }
 
     /// The routes for all listeners. Requests need their `web::Connection` as an extension.
@@ -87,7 +100,11 @@ impl Api {
     /// The address of the TCP listener.
     pub fn address(&self) -> Multiaddr {
         let tcp = address::multiaddr(self.bound);
-        if self.tls.is_some() { tcp.with(Protocol::Tls).with(Protocol::Http) } else { tcp }
+        if self.tls.is_some() {
+            tcp.with(Protocol::Tls).with(Protocol::Http)
+        } else {
+            tcp
+        }
     }
 
     /// Advice for the operator at the start.
@@ -96,7 +113,10 @@ impl Api {
         let no_tls = "note: the API listens beyond loopback without TLS, so tokens and content cross the network \
                       unencrypted; set api.certificate and api.certificate_key";
         let is_exposed = self.tls.is_none() && !self.bound.ip().is_loopback();
-        let notices = [self.access.admits_no_one().then_some(no_token), is_exposed.then_some(no_tls)];
+        let notices = [
+            self.access.admits_no_one().then_some(no_token),
+            is_exposed.then_some(no_tls),
+        ];
         notices.into_iter().flatten().map(str::to_owned).collect()
     }
 
@@ -105,11 +125,20 @@ impl Api {
         let in_repo = repo::api_socket(self.node.repo().dir());
         // This process holds the repo's lock, so the file is that of a killed daemon.
         let _ = fs::remove_file(&in_repo);
-        let Some(path) = self.socket.clone() else { return Ok(None) };
-        let failed = |path: &Path, error| ApiError::Socket { path: path.to_owned(), error };
-        let listener = socket::bind(&path).await.map_err(|error| failed(&path, error))?;
+        let Some(path) = self.socket.clone() else {
+            return Ok(None);
+        };
+        let failed = |path: &Path, error| ApiError::Socket {
+            path: path.to_owned(),
+            error,
+        };
+        let listener = socket::bind(&path)
+            .await
+            .map_err(|error| failed(&path, error))?;
         if !in_repo.exists() {
-            let linked = path.canonicalize().and_then(|target| std::os::unix::fs::symlink(target, &in_repo));
+            let linked = path
+                .canonicalize()
+                .and_then(|target| std::os::unix::fs::symlink(target, &in_repo));
             linked.map_err(|error| failed(&in_repo, error))?;
         }
         let tasks = self.node.tasks().clone();

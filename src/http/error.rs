@@ -44,7 +44,11 @@ pub struct ErrorBody {
 impl HttpError {
     /// An error of the kind, with a message for the user.
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
-        HttpError { kind, message: message.into(), usage: false }
+        HttpError {
+            kind,
+            message: message.into(),
+            usage: false,
+        }
     }
 
     /// An error of kind [`Kind::Invalid`].
@@ -56,7 +60,10 @@ impl HttpError {
     pub(super) fn no_peer_id(text: &str) -> Self {
         HttpError::invalid(match <PeerId as IdText>::MAX_TEXT_BYTES {
             limit if text.len() > limit => {
-                format!("a text of {} bytes is no peer ID, which has {limit} at most", text.len())
+                format!(
+                    "a text of {} bytes is no peer ID, which has {limit} at most",
+                    text.len()
+                )
             }
             _ => format!("'{text}' is no peer ID"),
         })
@@ -64,22 +71,40 @@ impl HttpError {
 
     /// The error of requests that a stopping daemon aborts.
     pub fn stopping() -> Self {
-        HttpError::new(Kind::Offline, "the daemon is stopping, so this was not finished; ask again when it runs")
+        HttpError::new(
+            Kind::Offline,
+            "the daemon is stopping, so this was not finished; ask again when it runs",
+        )
     }
 
     /// A malformed request.
     pub fn usage(message: impl Into<String>) -> Self {
-        HttpError { usage: true, ..HttpError::invalid(message) }
+        HttpError {
+            usage: true,
+            ..HttpError::invalid(message)
+        }
     }
 
     /// With the words by which Kubo's clients recognise a timeout.
     pub(super) fn for_kubo(&self) -> HttpError {
-        let words = if self.kind == Kind::Timeout { " (context deadline exceeded)" } else { "" };
-        HttpError { message: format!("{}{words}", self.message), ..*self }
+        let words = if self.kind == Kind::Timeout {
+            " (context deadline exceeded)"
+        } else {
+            ""
+        };
+        HttpError {
+            message: format!("{}{words}", self.message),
+            ..*self
+        }
     }
 
     fn body(&self, code: u8) -> ErrorBody {
-        ErrorBody { code, message: redact(&self.message), kind_of_reply: "error".into(), kind: Some(self.kind) }
+        ErrorBody {
+            code,
+            message: redact(&self.message),
+            kind_of_reply: "error".into(),
+            kind: Some(self.kind),
+        }
     }
 
     /// The status. Kubo's clients know only 500 (failures), 400 (bad arguments) and 403 (forbidden requests).
@@ -112,20 +137,30 @@ impl IntoResponse for HttpError {
 /// 500. Empty responses have the type JSON: Kubo's command line rejects those without a type.
 pub async fn as_kubo(mut response: Response) -> Response {
     if !response.headers().contains_key(header::CONTENT_TYPE) {
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response.headers_mut().insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
     }
     match response.extensions().get::<HttpError>() {
         Some(error) if error.kind == Kind::Timeout => error.for_kubo().into_response(),
-        Some(error) if error.kind == Kind::Invalid && !error.usage => {
-            (StatusCode::INTERNAL_SERVER_ERROR, axum::Extension(error.clone()), Json(error.body(0))).into_response()
-        }
+        Some(error) if error.kind == Kind::Invalid && !error.usage => (
+            StatusCode::INTERNAL_SERVER_ERROR,
+            axum::Extension(error.clone()),
+            Json(error.body(0)),
+        )
+            .into_response(),
         _ => response,
     }
 }
 
 /// Gives an error under `/api/v2` the status of its kind.
 pub(super) fn as_v2(mut response: Response) -> Response {
-    let status = match response.extensions().get::<HttpError>().map(|error| error.kind) {
+    let status = match response
+        .extensions()
+        .get::<HttpError>()
+        .map(|error| error.kind)
+    {
         Some(Kind::NotFound) => StatusCode::NOT_FOUND,
         Some(Kind::Conflict) => StatusCode::CONFLICT,
         Some(Kind::Busy) => StatusCode::TOO_MANY_REQUESTS,
@@ -134,22 +169,36 @@ pub(super) fn as_v2(mut response: Response) -> Response {
         Some(Kind::Invalid | Kind::Denied | Kind::Corrupt | Kind::Bug) | None => return response,
     };
     if status == StatusCode::TOO_MANY_REQUESTS {
-        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        response
+            .headers_mut()
+            .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
     }
     (status, response).into_response()
 }
 
 /// The response for an unknown path.
 pub async fn no_such_route(uri: Uri) -> Response {
-    let advice = super::rpc::commands::instead(uri.path()).map(|advice| format!("; {advice}")).unwrap_or_default();
-    let error = HttpError::new(Kind::NotFound, format!("404 - nothing answers at {}{advice}", uri.path()));
+    let advice = super::rpc::commands::instead(uri.path())
+        .map(|advice| format!("; {advice}"))
+        .unwrap_or_default();
+    let error = HttpError::new(
+        Kind::NotFound,
+        format!("404 - nothing answers at {}{advice}", uri.path()),
+    );
     (StatusCode::NOT_FOUND, Json(error.body(0))).into_response()
 }
 
 /// The response for a wrong method.
 pub async fn wrong_method(uri: Uri) -> Response {
-    let method = if uri.path().starts_with("/api/v0/") { "POST" } else { "the other of GET and POST" };
-    let error = HttpError::invalid(format!("405 - Method Not Allowed: ask {} by {method}", uri.path()));
+    let method = if uri.path().starts_with("/api/v0/") {
+        "POST"
+    } else {
+        "the other of GET and POST"
+    };
+    let error = HttpError::invalid(format!(
+        "405 - Method Not Allowed: ask {} by {method}",
+        uri.path()
+    ));
     (StatusCode::METHOD_NOT_ALLOWED, Json(error.body(1))).into_response()
 }
 
@@ -159,10 +208,23 @@ mod tests {
 
     #[test]
     fn only_v2_tells_kinds_apart_by_status() {
-        let kinds = [Kind::NotFound, Kind::Conflict, Kind::Busy, Kind::Offline, Kind::Timeout, Kind::Corrupt];
+        let kinds = [
+            Kind::NotFound,
+            Kind::Conflict,
+            Kind::Busy,
+            Kind::Offline,
+            Kind::Timeout,
+            Kind::Corrupt,
+        ];
         let response = |kind| HttpError::new(kind, "why").into_response();
         assert_eq!(kinds.map(|kind| response(kind).status().as_u16()), [500; 6]);
-        assert_eq!(kinds.map(|kind| as_v2(response(kind)).status().as_u16()), [404, 409, 429, 503, 504, 500]);
-        assert_eq!(as_v2(response(Kind::Busy)).headers()[header::RETRY_AFTER], "1");
+        assert_eq!(
+            kinds.map(|kind| as_v2(response(kind)).status().as_u16()),
+            [404, 409, 429, 503, 504, 500]
+        );
+        assert_eq!(
+            as_v2(response(Kind::Busy)).headers()[header::RETRY_AFTER],
+            "1"
+        );
     }
 }

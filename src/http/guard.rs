@@ -13,7 +13,9 @@ use crate::base::Kind;
 
 /// Middleware that answers 403 to forbidden requests.
 pub async fn check(request: Request, next: Next) -> Response {
-    let Err(why) = verdict(request.headers(), request.uri(), &Trust::default()) else { return next.run(request).await };
+    let Err(why) = verdict(request.headers(), request.uri(), &Trust::default()) else {
+        return next.run(request).await;
+    };
     tracing::warn!(why, path = request.uri().path(), "request refused");
     HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response()
 }
@@ -27,22 +29,43 @@ pub(crate) struct Trust<'a> {
 
 pub(super) fn has_listed_origin(headers: &HeaderMap, origins: &[String]) -> bool {
     let mut named = headers.get_all(header::ORIGIN).iter();
-    named.next().is_some_and(|origin| origins.iter().any(|listed| origin == listed)) && named.next().is_none()
+    named
+        .next()
+        .is_some_and(|origin| origins.iter().any(|listed| origin == listed))
+        && named.next().is_none()
 }
 
 /// For GET under `/api/v0`: an image or a link can send it without naming its page.
 pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
-    let is_browser = ["origin", "referer", "sec-fetch-site"].iter().any(|name| headers.contains_key(*name))
-        || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla"));
-    if is_browser { Err("a browser has to call /api/v0 by POST") } else { Ok(()) }
+    let is_browser = ["origin", "referer", "sec-fetch-site"]
+        .iter()
+        .any(|name| headers.contains_key(*name))
+        || headers
+            .get(header::USER_AGENT)
+            .is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla"));
+    if is_browser {
+        Err("a browser has to call /api/v0 by POST")
+    } else {
+        Ok(())
+    }
 }
 
-pub(crate) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Result<(), &'static str> {
-    let named = headers.get(header::HOST).map(|h| h.to_str().unwrap_or_default());
-    let host = named.or_else(|| uri.authority().map(|a| a.as_str())).ok_or("the request names no Host")?;
+pub(crate) fn verdict(
+    headers: &HeaderMap,
+    uri: &Uri,
+    trust: &Trust<'_>,
+) -> Result<(), &'static str> {
+    let named = headers
+        .get(header::HOST)
+        .map(|h| h.to_str().unwrap_or_default());
+    let host = named
+        .or_else(|| uri.authority().map(|a| a.as_str()))
+        .ok_or("the request names no Host")?;
     let (name, port) = split(host);
     if !(trust.any_host || is_loopback(name)) || headers.get_all(header::HOST).iter().count() > 1 {
-        return Err("the Host is not this machine's loopback; call the API as 127.0.0.1 or localhost");
+        return Err(
+            "the Host is not this machine's loopback; call the API as 127.0.0.1 or localhost",
+        );
     }
     if has_listed_origin(headers, trust.origins) {
         return Ok(());
@@ -53,10 +76,13 @@ pub(crate) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Resu
             let own = page.is_some_and(|page| {
                 let (page_name, page_port) = split(page);
                 page_port == port
-                    && (page_name.eq_ignore_ascii_case(name) || is_loopback(page_name) && is_loopback(name))
+                    && (page_name.eq_ignore_ascii_case(name)
+                        || is_loopback(page_name) && is_loopback(name))
             });
             if !own {
-                return Err("the request comes from a web page of another origin; see the setting api.cors_origins");
+                return Err(
+                    "the request comes from a web page of another origin; see the setting api.cors_origins",
+                );
             }
         }
     }
@@ -68,21 +94,31 @@ pub(crate) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Resu
 
 /// The host and port of an origin or address such as `http://localhost:5001/webui`.
 fn page_host(url: &str) -> Option<&str> {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
+    let rest = url
+        .strip_prefix("http://")
+        .or_else(|| url.strip_prefix("https://"))?;
     let host = rest.split(['/', '?', '#']).next()?;
     (!host.contains('@')).then_some(host)
 }
 
 fn split(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
-        Some((name, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => (name, Some(port)),
+        Some((name, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => {
+            (name, Some(port))
+        }
         _ => (host, None),
     }
 }
 
 fn is_loopback(name: &str) -> bool {
-    let bare = name.strip_prefix('[').and_then(|n| n.strip_suffix(']')).unwrap_or(name);
-    bare.eq_ignore_ascii_case("localhost") || bare.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    let bare = name
+        .strip_prefix('[')
+        .and_then(|n| n.strip_suffix(']'))
+        .unwrap_or(name);
+    bare.eq_ignore_ascii_case("localhost")
+        || bare
+            .parse::<std::net::IpAddr>()
+            .is_ok_and(|ip| ip.is_loopback())
 }
 
 #[cfg(test)]
@@ -99,10 +135,19 @@ mod tests {
 
     #[test]
     fn local_programs_are_allowed() {
-        for host in ["127.0.0.1:5001", "localhost:5001", "[::1]:5001", "LOCALHOST", "127.8.8.8:1"] {
+        for host in [
+            "127.0.0.1:5001",
+            "localhost:5001",
+            "[::1]:5001",
+            "LOCALHOST",
+            "127.8.8.8:1",
+        ] {
             assert!(ask(&[("host", host)]), "{host}");
         }
-        assert!(ask(&[("host", "localhost:5001"), ("origin", "http://127.0.0.1:5001")]));
+        assert!(ask(&[
+            ("host", "localhost:5001"),
+            ("origin", "http://127.0.0.1:5001")
+        ]));
         assert!(ask(&[
             ("host", "localhost:5001"),
             ("referer", "http://localhost:5001/x?y"),
@@ -124,7 +169,10 @@ mod tests {
             assert!(!ask(&[("host", host)]), "{host}");
         }
         assert!(!ask(&[]));
-        assert!(!ask(&[("host", "localhost:5001"), ("host", "evil.example")]));
+        assert!(!ask(&[
+            ("host", "localhost:5001"),
+            ("host", "evil.example")
+        ]));
         let own = ("host", "localhost:5001");
         for origin in [
             "https://evil.example",
@@ -139,6 +187,10 @@ mod tests {
             assert!(!ask(&[own, ("referer", origin)]), "{origin}");
         }
         assert!(!ask(&[own, ("sec-fetch-site", "cross-site")]));
-        assert!(!ask(&[own, ("origin", "http://localhost:5001"), ("origin", "http://evil.example")]));
+        assert!(!ask(&[
+            own,
+            ("origin", "http://localhost:5001"),
+            ("origin", "http://evil.example")
+        ]));
     }
 }

@@ -21,35 +21,47 @@ where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
 {
     let encoder = GzEncoder::new(Vec::new(), Compression::new(level));
-    stream::try_unfold(Some((items.ready_chunks(MAX_BATCH), encoder)), |state| async move {
-        let Some((mut items, mut encoder)) = state else { return Ok(None) };
-        loop {
-            let Some(pieces) = items.next().await else {
-                let rest = run_blocking(move || encoder.finish()).await?;
-                return Ok(Some((Bytes::from(rest), None)));
+    stream::try_unfold(
+        Some((items.ready_chunks(MAX_BATCH), encoder)),
+        |state| async move {
+            let Some((mut items, mut encoder)) = state else {
+                return Ok(None);
             };
-            let pieces = pieces.into_iter().collect::<Result<Vec<Bytes>, HttpError>>()?;
-            let (out, more) = run_blocking(move || {
-                for piece in pieces {
-                    encoder.write_all(&piece)?;
+            loop {
+                let Some(pieces) = items.next().await else {
+                    let rest = run_blocking(move || encoder.finish()).await?;
+                    return Ok(Some((Bytes::from(rest), None)));
+                };
+                let pieces = pieces
+                    .into_iter()
+                    .collect::<Result<Vec<Bytes>, HttpError>>()?;
+                let (out, more) = run_blocking(move || {
+                    for piece in pieces {
+                        encoder.write_all(&piece)?;
+                    }
+                    Ok((std::mem::take(encoder.get_mut()), encoder))
+                })
+                .await?;
+                encoder = more;
+                if !out.is_empty() {
+                    return Ok(Some((Bytes::from(out), Some((items, encoder)))));
                 }
-                Ok((std::mem::take(encoder.get_mut()), encoder))
-            })
-            .await?;
-            encoder = more;
-            if !out.is_empty() {
-                return Ok(Some((Bytes::from(out), Some((items, encoder)))));
             }
-        }
-    })
+        },
+    )
 }
 
 /// Runs CPU-bound work on a blocking thread.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, HttpError> {
-    let bug = |error: &dyn std::error::Error| HttpError::new(Kind::Bug, format!("compressing failed: {error}"));
-    crate::base::spawn_blocking(work).await.map_err(|e| bug(&e))?.map_err(|e| bug(&e))
+    let bug = |error: &dyn std::error::Error| {
+        HttpError::new(Kind::Bug, format!("compressing failed: {error}"))
+    };
+    crate::base::spawn_blocking(work)
+        .await
+        .map_err(|e| bug(&e))?
+        .map_err(|e| bug(&e))
 }
 
 #[cfg(test)]
@@ -63,15 +75,25 @@ mod tests {
     #[tokio::test]
     async fn compressed_data_decompresses() {
         for (level, count) in [(1, 0), (DEFAULT_LEVEL, 1), (9, 300)] {
-            let pieces: Vec<Bytes> = (0..count).map(|i| Bytes::from(format!("piece {i} ").repeat(i))).collect();
+            let pieces: Vec<Bytes> = (0..count)
+                .map(|i| Bytes::from(format!("piece {i} ").repeat(i)))
+                .collect();
             let items = stream::iter(pieces.clone().into_iter().map(Ok));
             let packed: Vec<Bytes> = pack(level, items).try_collect().await.unwrap();
             let mut out = Vec::new();
-            flate2::read::GzDecoder::new(&packed.concat()[..]).read_to_end(&mut out).unwrap();
+            flate2::read::GzDecoder::new(&packed.concat()[..])
+                .read_to_end(&mut out)
+                .unwrap();
             assert!(out == pieces.concat());
         }
-        let broken = [Ok(Bytes::from_static(b"x")), Err(HttpError::invalid("no more"))];
-        let failed = pack(1, stream::iter(broken)).try_collect::<Vec<Bytes>>().await.unwrap_err();
+        let broken = [
+            Ok(Bytes::from_static(b"x")),
+            Err(HttpError::invalid("no more")),
+        ];
+        let failed = pack(1, stream::iter(broken))
+            .try_collect::<Vec<Bytes>>()
+            .await
+            .unwrap_err();
         assert_eq!(failed.message, "no more");
     }
 }

@@ -74,7 +74,12 @@ pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Ser
     // The reader of `cat` may be a pager.
     web::Server::new(
         listener,
-        web::ServerOptions { tls, stall_timeout: None, buffer_bytes: BUFFER_BYTES, ..Default::default() },
+        web::ServerOptions {
+            tls,
+            stall_timeout: None,
+            buffer_bytes: BUFFER_BYTES,
+            ..Default::default()
+        },
     )
 }
 

@@ -13,18 +13,22 @@ use serde::{Deserialize, Serialize};
 
 pub use super::rest::{
     cluster::{
-        AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MeReply, MemberReply,
-        MemberResourcesReply, StatusReply, TokenReply, TokenRequest, TokensReply,
+        AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MeReply,
+        MemberReply, MemberResourcesReply, StatusReply, TokenReply, TokenRequest, TokensReply,
     },
     cluster_config::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
     cluster_pins::{ClusterPinsReply, CopyReply, ReplicasReply},
     content::NodeStatReply,
     jobs::JobEvent,
     members::{ChangedMember, LeaderReply, LeaveReply},
-    metadata::{MetaFound, MetaImported, MetaLocations, MetaPage, MetaRecord, MetaRecords, MetaStats, MetaSynced},
+    metadata::{
+        MetaFound, MetaImported, MetaLocations, MetaPage, MetaRecord, MetaRecords, MetaStats,
+        MetaSynced,
+    },
     operations::HealthReply,
     tasks::{
-        ExplainReply, FailureReply, FitReply, OutputReply, TaskOrder, TaskReply, TaskReport, TaskRequest, TasksReply,
+        ExplainReply, FailureReply, FitReply, OutputReply, TaskOrder, TaskReply, TaskReport,
+        TaskRequest, TasksReply,
     },
 };
 pub use ls::{LsLink, LsObject, LsReply};

@@ -73,12 +73,24 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
 impl Params {
     /// A malformed query counts as empty.
     pub(crate) fn of(uri: &Uri, trailers: bool) -> Params {
-        Params::new(Query::try_from_uri(uri).map(|Query(pairs)| pairs).unwrap_or_default(), trailers)
+        Params::new(
+            Query::try_from_uri(uri)
+                .map(|Query(pairs)| pairs)
+                .unwrap_or_default(),
+            trailers,
+        )
     }
 
     fn new(mut pairs: Vec<(String, String)>, trailers: bool) -> Params {
-        let args = pairs.extract_if(.., |(name, _)| name == "arg").map(|(_, value)| value).collect();
-        Params { pairs, args, trailers }
+        let args = pairs
+            .extract_if(.., |(name, _)| name == "arg")
+            .map(|(_, value)| value)
+            .collect();
+        Params {
+            pairs,
+            args,
+            trailers,
+        }
     }
 
     /// The last value of a parameter, by its name or short name.
@@ -86,8 +98,15 @@ impl Params {
         if name == "arg" {
             return self.args.last().map(String::as_str);
         }
-        let short = SHORT.iter().find(|(long, _)| *long == name).map(|(_, short)| *short);
-        self.pairs.iter().rev().find(|(n, _)| n == name || short == Some(n.as_str())).map(|(_, v)| v.as_str())
+        let short = SHORT
+            .iter()
+            .find(|(long, _)| *long == name)
+            .map(|(_, short)| *short);
+        self.pairs
+            .iter()
+            .rev()
+            .find(|(n, _)| n == name || short == Some(n.as_str()))
+            .map(|(_, v)| v.as_str())
     }
 
     /// All `arg` values.
@@ -101,7 +120,10 @@ impl Params {
     }
 
     /// Parses all `arg` values, of which a form may have many.
-    pub(crate) async fn parse_args<T, E>(&self, parse: fn(&str) -> Result<T, E>) -> Result<Vec<T>, E> {
+    pub(crate) async fn parse_args<T, E>(
+        &self,
+        parse: fn(&str) -> Result<T, E>,
+    ) -> Result<Vec<T>, E> {
         let mut parsed = Vec::new();
         for arg in self.args() {
             heavy::step(arg.len()).await;
@@ -112,16 +134,24 @@ impl Params {
 
     /// A format string, or `default` if it is absent or empty.
     pub(crate) fn format(&self, name: &str, default: &str) -> Result<String, HttpError> {
-        let format = self.text(name).filter(|text| !text.is_empty()).unwrap_or(default);
+        let format = self
+            .text(name)
+            .filter(|text| !text.is_empty())
+            .unwrap_or(default);
         if format.len() > MAX_FORMAT_BYTES {
-            return Err(HttpError::invalid(format!("the format string is longer than {MAX_FORMAT_BYTES} bytes")));
+            return Err(HttpError::invalid(format!(
+                "the format string is longer than {MAX_FORMAT_BYTES} bytes"
+            )));
         }
         Ok(format.to_owned())
     }
 
     /// All values of an option that may repeat.
     pub(crate) fn texts(&self, name: &'static str) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
+        self.pairs
+            .iter()
+            .filter(move |(n, _)| n == name)
+            .map(|(_, v)| v.as_str())
     }
 
     /// Appends arguments to those of the query.
@@ -131,7 +161,9 @@ impl Params {
 
     /// The first `arg`.
     pub fn arg(&self, what: &str) -> Result<&str, HttpError> {
-        self.args().next().ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))
+        self.args()
+            .next()
+            .ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))
     }
 
     /// The first `arg` as a content path.
@@ -141,7 +173,11 @@ impl Params {
 
     /// The node's names, which with `offline` ask no peer.
     pub(crate) fn names(&self, node: &Node) -> Result<Names, HttpError> {
-        Ok(if self.flag("offline")?.unwrap_or(false) { node.names().local() } else { node.names().clone() })
+        Ok(if self.flag("offline")?.unwrap_or(false) {
+            node.names().local()
+        } else {
+            node.names().clone()
+        })
     }
 
     /// Replaces the arguments that are paths below a name by paths below its CID.
@@ -176,22 +212,31 @@ impl Params {
             None => Ok(None),
             Some("true" | "1" | "" | "t" | "T" | "TRUE" | "True") => Ok(Some(true)),
             Some("false" | "0" | "f" | "F" | "FALSE" | "False") => Ok(Some(false)),
-            Some(other) => Err(HttpError::usage(format!("{name}={other} is neither true nor false"))),
+            Some(other) => Err(HttpError::usage(format!(
+                "{name}={other} is neither true nor false"
+            ))),
         }
     }
 
     /// A numeric parameter.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
-        let Some(text) = self.text(name).filter(|t| !t.is_empty()) else { return Ok(None) };
+        let Some(text) = self.text(name).filter(|t| !t.is_empty()) else {
+            return Ok(None);
+        };
         let parsed = text.parse();
-        parsed.map(Some).map_err(|_| HttpError::usage(format!("{name}={text} is not a number that fits here")))
+        parsed
+            .map(Some)
+            .map_err(|_| HttpError::usage(format!("{name}={text} is not a number that fits here")))
     }
 
     /// A duration parameter; 0 means no limit.
     pub fn time(&self, name: &str) -> Result<Option<Duration>, HttpError> {
         match self.text(name).filter(|t| !t.is_empty()) {
             None => Ok(None),
-            Some(text) => Ok(Some(duration::parse(text)?).map(|d| if d.is_zero() { Duration::MAX } else { d })),
+            Some(text) => {
+                Ok(Some(duration::parse(text)?)
+                    .map(|d| if d.is_zero() { Duration::MAX } else { d }))
+            }
         }
     }
 
@@ -206,8 +251,13 @@ pub fn unescape(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
     while at < bytes.len() {
-        let digits = bytes.get(at + 1..at + 3).and_then(|d| std::str::from_utf8(d).ok());
-        match (bytes[at], digits.and_then(|d| u8::from_str_radix(d, 16).ok())) {
+        let digits = bytes
+            .get(at + 1..at + 3)
+            .and_then(|d| std::str::from_utf8(d).ok());
+        match (
+            bytes[at],
+            digits.and_then(|d| u8::from_str_radix(d, 16).ok()),
+        ) {
             (b'%', Some(byte)) => {
                 out.push(byte);
                 at += 2;
@@ -225,13 +275,23 @@ mod tests {
     use super::*;
 
     fn params(pairs: &[(&str, &str)]) -> Params {
-        let pairs = pairs.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
+        let pairs = pairs
+            .iter()
+            .map(|(n, v)| (n.to_string(), v.to_string()))
+            .collect();
         Params::new(pairs, false)
     }
 
     #[test]
     fn flags_numbers_and_durations_are_validated() {
-        let p = params(&[("a", "true"), ("b", "0"), ("c", "maybe"), ("n", "12"), ("m", "-1"), ("timeout", "1m0s")]);
+        let p = params(&[
+            ("a", "true"),
+            ("b", "0"),
+            ("c", "maybe"),
+            ("n", "12"),
+            ("m", "-1"),
+            ("timeout", "1m0s"),
+        ]);
         assert_eq!(p.flag("a").unwrap(), Some(true));
         assert_eq!(p.flag("b").unwrap(), Some(false));
         assert_eq!(p.flag("x").unwrap(), None);
@@ -240,13 +300,19 @@ mod tests {
         assert!(p.number::<u64>("m").is_err());
         assert_eq!(p.timeout().unwrap(), Some(Duration::from_secs(60)));
         assert!(params(&[("timeout", "soon")]).timeout().is_err());
-        assert_eq!(params(&[("l", "5")]).number::<u64>("length").unwrap(), Some(5));
+        assert_eq!(
+            params(&[("l", "5")]).number::<u64>("length").unwrap(),
+            Some(5)
+        );
         assert!(params(&[]).path().is_err());
         assert!(params(&[("arg", "nonsense")]).cid().is_err());
     }
 
     #[test]
     fn names_survive_escaping() {
-        assert_eq!(unescape(b"a%2Fb+c%20%C3%A4%zz%2"), "a/b c ä%zz%2".as_bytes());
+        assert_eq!(
+            unescape(b"a%2Fb+c%20%C3%A4%zz%2"),
+            "a/b c ä%zz%2".as_bytes()
+        );
     }
 }

@@ -41,11 +41,18 @@ pub enum StreamType {
 
 /// Whether the client accepts trailers.
 pub fn takes_trailers(headers: &HeaderMap) -> bool {
-    headers.get_all(header::TE).iter().any(|v| v.to_str().is_ok_and(|v| v.to_ascii_lowercase().contains("trailers")))
+    headers.get_all(header::TE).iter().any(|v| {
+        v.to_str()
+            .is_ok_and(|v| v.to_ascii_lowercase().contains("trailers"))
+    })
 }
 
 /// A streamed response; waits for the first item, so that a failure before it becomes an error status.
-pub async fn stream<S>(content: StreamType, trailers: bool, mut items: S) -> Result<Response<Body>, HttpError>
+pub async fn stream<S>(
+    content: StreamType,
+    trailers: bool,
+    mut items: S,
+) -> Result<Response<Body>, HttpError>
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
 {
@@ -54,16 +61,23 @@ where
         Some(Err(error)) => return Err(error),
         None => None,
     };
-    let frames = stream::iter(first).chain(items).then(move |item| async move {
-        match item {
-            Ok(bytes) => {
-                // Lines that are always ready would be encoded without a pause.
-                heavy::step(if content == StreamType::Lines { bytes.len() } else { 0 }).await;
-                Ok(Frame::data(bytes))
+    let frames = stream::iter(first)
+        .chain(items)
+        .then(move |item| async move {
+            match item {
+                Ok(bytes) => {
+                    // Lines that are always ready would be encoded without a pause.
+                    heavy::step(if content == StreamType::Lines {
+                        bytes.len()
+                    } else {
+                        0
+                    })
+                    .await;
+                    Ok(Frame::data(bytes))
+                }
+                Err(error) => failed(error, trailers).await,
             }
-            Err(error) => failed(error, trailers).await,
-        }
-    });
+        });
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
     let headers = response.headers_mut();
     let (kind, flag) = match content {
@@ -154,10 +168,23 @@ pub async fn failed(error: HttpError, trailers: bool) -> io::Result<Frame<Bytes>
 }
 
 fn trailer(error: &HttpError) -> HeaderMap {
-    let text: String =
-        error.for_kubo().message.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
+    let text: String = error
+        .for_kubo()
+        .message
+        .chars()
+        .map(|c| {
+            if c.is_ascii_graphic() || c == ' ' {
+                c
+            } else {
+                '?'
+            }
+        })
+        .collect();
     let mut map = HeaderMap::new();
-    map.insert(STREAM_ERROR, HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("failed")));
+    map.insert(
+        STREAM_ERROR,
+        HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("failed")),
+    );
     map
 }
 

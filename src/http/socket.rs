@@ -27,9 +27,15 @@ impl ShortPath {
             (Some(folder), Some(name)) if path.as_os_str().len() > MAX_PATH_BYTES => {
                 let folder = File::open(folder)?;
                 let path = platform::short_path(&folder)?.join(name);
-                Ok(ShortPath { path, _folder: Some(folder) })
+                Ok(ShortPath {
+                    path,
+                    _folder: Some(folder),
+                })
             }
-            _ => Ok(ShortPath { path: path.to_owned(), _folder: None }),
+            _ => Ok(ShortPath {
+                path: path.to_owned(),
+                _folder: None,
+            }),
         }
     }
 }
@@ -38,7 +44,9 @@ impl ShortPath {
 pub(super) async fn bind(path: &Path) -> io::Result<UnixListener> {
     let short = ShortPath::of(path)?;
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
-        && UnixStream::connect(&short.path).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        && UnixStream::connect(&short.path)
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
     {
         fs::remove_file(path)?;
     }

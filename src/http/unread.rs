@@ -30,14 +30,23 @@ pub(super) fn read_to_end(request: Request, tasks: &Tasks) -> Request {
         return request;
     }
     let is_open = !request.headers().contains_key(EXPECT);
-    request.map(|body| Body::new(ReadToEnd { body, is_open, tasks: tasks.clone() }))
+    request.map(|body| {
+        Body::new(ReadToEnd {
+            body,
+            is_open,
+            tasks: tasks.clone(),
+        })
+    })
 }
 
 impl HttpBody for ReadToEnd {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         self.is_open = !matches!(frame, Poll::Ready(None | Some(Err(_))));
         frame
@@ -59,7 +68,10 @@ impl Drop for ReadToEnd {
         }
         let mut rest = std::mem::take(&mut self.body).into_data_stream();
         self.tasks.spawn("rest of a request", async move {
-            let _ = tokio::time::timeout(LIMIT, async { while let Some(Ok(_)) = rest.next().await {} }).await;
+            let _ = tokio::time::timeout(LIMIT, async {
+                while let Some(Ok(_)) = rest.next().await {}
+            })
+            .await;
         });
     }
 }

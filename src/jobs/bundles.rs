@@ -56,20 +56,28 @@ pub(crate) struct PackedBundle {
 impl Jobs {
     /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if none runs bundles.
     pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
-        let has_workers =
-            |cluster: &Cluster| !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember));
+        let has_workers = |cluster: &Cluster| {
+            !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember))
+        };
         // The owner's programs run here without a setting. The job itself checks who sends it.
-        let jobs = Jobs { cluster: self.cluster.clone().filter(has_workers), ..self.for_owner() };
+        let jobs = Jobs {
+            cluster: self.cluster.clone().filter(has_workers),
+            ..self.for_owner()
+        };
         let asking = async {
             loop {
-                match jobs.handlers(SENT_KIND, self.content.repo().peer_id()).await {
+                match jobs
+                    .handlers(SENT_KIND, self.content.repo().peer_id())
+                    .await
+                {
                     Ok(Some(none)) if none.is_empty() => tokio::time::sleep(WORKERS_INTERVAL).await,
                     answer => return answer,
                 }
             }
         };
         let Ok(answer) = tokio::time::timeout(WORKERS_TIMEOUT, asking.boxed()).await else {
-            let why = "no worker that runs this node's programs answers; see 'ipfs-kit cluster status'";
+            let why =
+                "no worker that runs this node's programs answers; see 'ipfs-kit cluster status'";
             return Err(Error::refused(Kind::Offline, why));
         };
 
@@ -80,7 +88,10 @@ impl Jobs {
             return Err(Error::Invalid(why.into()));
         }
 
-        let mut all: Vec<Python> = handlers.into_iter().flat_map(|handler| handler.pythons).collect();
+        let mut all: Vec<Python> = handlers
+            .into_iter()
+            .flat_map(|handler| handler.pythons)
+            .collect();
         all.sort();
         let mut pythons = BTreeMap::new();
         for python in all {
@@ -91,51 +102,84 @@ impl Jobs {
 
     /// Stores the bundle of these parts.
     pub async fn pack(&self, parts: BundleParts) -> Result<PackedBundle, Error> {
-        let BundleParts { manifest, files, environments: mut folders } = parts;
-        manifest.check().and_then(|()| manifest.needs(folders.keys())).map_err(Error::Invalid)?;
+        let BundleParts {
+            manifest,
+            files,
+            environments: mut folders,
+        } = parts;
+        manifest
+            .check()
+            .and_then(|()| manifest.needs(folders.keys()))
+            .map_err(Error::Invalid)?;
         folders.insert(FILES.into(), files);
 
         // The CID must not depend on this node's settings.
-        let jobs = Jobs { content: self.content.offline(), import: ImportParams::default(), ..self.clone() };
+        let jobs = Jobs {
+            content: self.content.offline(),
+            import: ImportParams::default(),
+            ..self.clone()
+        };
         let mut entries = Vec::new();
         for (name, path) in &folders {
             match jobs.link(name, jobs.resolve(path).await?).await? {
                 (entry, true) => entries.push(entry),
-                _ => return Err(Error::Invalid(format!("the bundle's '{name}' is not a folder"))),
+                _ => {
+                    return Err(Error::Invalid(format!(
+                        "the bundle's '{name}' is not a folder"
+                    )));
+                }
             }
         }
 
         let storing = async {
             entries.push(jobs.put_file(MANIFEST, manifest.to_json()).await?);
-            jobs.content.put_directory(&entries, &jobs.import).await.map(|(root, _)| root)
+            jobs.content
+                .put_directory(&entries, &jobs.import)
+                .await
+                .map(|(root, _)| root)
         };
         let (root, hold) = jobs.write_held(storing.boxed()).await?;
         if !jobs.content.has_all_blocks(&root).boxed().await? {
-            return Err(Error::refused(Kind::NotFound, "this node lacks blocks of the bundle's parts; pack it again"));
+            return Err(Error::refused(
+                Kind::NotFound,
+                "this node lacks blocks of the bundle's parts; pack it again",
+            ));
         }
 
         self.tasks.spawn("lease of a bundle", async move {
             tokio::time::sleep(BUNDLE_LEASE).await;
             drop(hold);
         });
-        Ok(PackedBundle { cid: root.to_string() })
+        Ok(PackedBundle {
+            cid: root.to_string(),
+        })
     }
 }
 
 impl Run<'_> {
     /// Names the program in a stage's parameters. A bundle also restricts the workers.
-    pub async fn send_program(&self, params: &mut BTreeMap<String, String>, program: Cid) -> Result<(), Error> {
+    pub async fn send_program(
+        &self,
+        params: &mut BTreeMap<String, String>,
+        program: Cid,
+    ) -> Result<(), Error> {
         handlers::send_program(params, program, self.author);
         let (_, is_folder) = self.jobs.link("", program).await?;
         if !is_folder {
             return Ok(());
         }
 
-        let bundle = Bundle::read(&self.jobs.content, program).await.map_err(|error| match error {
-            WorkError::Content(error) => Error::Content(error),
-            error => Error::Invalid(error.to_string()),
-        })?;
-        bundle.needs.iter().for_each(|need| handlers::add_need(params, need));
+        let bundle =
+            Bundle::read(&self.jobs.content, program)
+                .await
+                .map_err(|error| match error {
+                    WorkError::Content(error) => Error::Content(error),
+                    error => Error::Invalid(error.to_string()),
+                })?;
+        bundle
+            .needs
+            .iter()
+            .for_each(|need| handlers::add_need(params, need));
         Ok(())
     }
 
@@ -145,7 +189,10 @@ impl Run<'_> {
             && let Ok(Some(handlers)) = self.jobs.handlers(&plan.kind, self.author).await
             && handlers.iter().all(|handler| handler.caches)
         {
-            handlers::share_entries(params, &Vec::from_iter(plan.with.keys().map(String::as_str)));
+            handlers::share_entries(
+                params,
+                &Vec::from_iter(plan.with.keys().map(String::as_str)),
+            );
         }
     }
 }

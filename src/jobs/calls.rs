@@ -81,7 +81,9 @@ impl Request {
     /// How long the leader may take, beyond the usual.
     pub(super) fn wait_ms(&self) -> u32 {
         match self {
-            Request::Submit { wait_ms, .. } | Request::Status { wait_ms, .. } => wait_ms.unwrap_or(0).min(MAX_WAIT_MS),
+            Request::Submit { wait_ms, .. } | Request::Status { wait_ms, .. } => {
+                wait_ms.unwrap_or(0).min(MAX_WAIT_MS)
+            }
             // It may have to fetch a checkpoint.
             Request::Tasks { .. } | Request::Logs { .. } => MAX_WAIT_MS / 4,
             _ => 0,
@@ -99,7 +101,10 @@ pub enum Response {
 
 impl From<Error> for Response {
     fn from(error: Error) -> Self {
-        Response::Error { kind: error.kind(), message: error.to_string() }
+        Response::Error {
+            kind: error.kind(),
+            message: error.to_string(),
+        }
     }
 }
 
@@ -107,8 +112,14 @@ impl Jobs {
     /// Calls the leader.
     pub async fn call<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Error> {
         let response = loop {
-            let response = from_json(self.cluster()?.call_jobs(to_json(&request), request.wait_ms()).boxed().await?)?;
-            if !matches!(&response, Response::Error { message, .. } if message.starts_with(UNKNOWN_TO_LEADER)) {
+            let response = from_json(
+                self.cluster()?
+                    .call_jobs(to_json(&request), request.wait_ms())
+                    .boxed()
+                    .await?,
+            )?;
+            if !matches!(&response, Response::Error { message, .. } if message.starts_with(UNKNOWN_TO_LEADER))
+            {
                 break response;
             }
 
@@ -116,21 +127,28 @@ impl Jobs {
                 // That leader has no quotas.
                 Request::Submit { token, .. } if token.is_some() => *token = None,
                 _ => {
-                    return Err(Error::refused(Kind::Conflict, "the leader runs an earlier release; upgrade it first"));
+                    return Err(Error::refused(
+                        Kind::Conflict,
+                        "the leader runs an earlier release; upgrade it first",
+                    ));
                 }
             }
         };
 
         match response {
-            Response::Ok(value) => {
-                serde_json::from_value(value).map_err(|error| Error::refused(Kind::Bug, error.to_string()))
-            }
+            Response::Ok(value) => serde_json::from_value(value)
+                .map_err(|error| Error::refused(Kind::Bug, error.to_string())),
             Response::Error { kind, message } => Err(Error::refused(kind, message)),
         }
     }
 
     /// Hands a job to the cluster; returns when it no longer needs this node.
-    pub async fn submit(&self, mut job: Job, key: Option<String>, token: Option<String>) -> Result<JobStatus, Error> {
+    pub async fn submit(
+        &self,
+        mut job: Job,
+        key: Option<String>,
+        token: Option<String>,
+    ) -> Result<JobStatus, Error> {
         job.expand_programs()?;
         job.check()?;
         self.cluster()?.check_member()?;
@@ -146,17 +164,27 @@ impl Jobs {
             self.content.announce(&cid).await;
         }
         let key = key.unwrap_or_else(|| data_encoding::HEXLOWER.encode(&random::bytes::<16>()));
-        let request =
-            |wait_ms| Request::Submit { key: key.clone(), job: Box::new(job.clone()), wait_ms, token: token.clone() };
+        let request = |wait_ms| Request::Submit {
+            key: key.clone(),
+            job: Box::new(job.clone()),
+            wait_ms,
+            token: token.clone(),
+        };
         let mut status: JobStatus = self.call(request(None)).await?;
         while status.state == JobState::Pending {
-            status = self.call(request(Some(MAX_WAIT_MS))).await.map_err(|error| match is_passing(&error) {
-                true => Error::refused(
-                    error.kind(),
-                    format!("{error}; job {} needs this node while it is pending", status.id),
-                ),
-                false => error,
-            })?;
+            status =
+                self.call(request(Some(MAX_WAIT_MS)))
+                    .await
+                    .map_err(|error| match is_passing(&error) {
+                        true => Error::refused(
+                            error.kind(),
+                            format!(
+                                "{error}; job {} needs this node while it is pending",
+                                status.id
+                            ),
+                        ),
+                        false => error,
+                    })?;
         }
         Ok(status)
     }

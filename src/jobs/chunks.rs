@@ -20,7 +20,10 @@ pub fn most_bytes(sizes: impl Iterator<Item = u64>) -> u64 {
 pub fn even(sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
     let (count, bytes) = match count {
         Some(count) => (count.get(), u64::MAX),
-        None => (sizes.len().div_ceil(TASKS), most_bytes(sizes.iter().copied())),
+        None => (
+            sizes.len().div_ceil(TASKS),
+            most_bytes(sizes.iter().copied()),
+        ),
     };
     let (mut chunks, mut filled) = (Vec::<Range<usize>>::new(), 0u64);
     for (at, size) in sizes.iter().enumerate() {
@@ -47,7 +50,9 @@ pub fn stable(ranks: &[u64], sizes: &[u64]) -> Vec<Range<usize>> {
     let bytes = most_bytes(sizes.iter().copied());
     // The average chunk has half of the limit.
     let entries = (2 * ranks.len()).saturating_sub(TASKS);
-    cut(ranks, |range| range.len() <= share(entries, ranks[range.start]) && sum(&sizes[range.clone()]) <= bytes)
+    cut(ranks, |range| {
+        range.len() <= share(entries, ranks[range.start]) && sum(&sizes[range.clone()]) <= bytes
+    })
 }
 
 /// As [`stable`], with at most `count` entries in a chunk, or else [`SMALL`] ones.
@@ -55,7 +60,8 @@ pub fn small(ranks: &[u64], sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<R
     cut(ranks, |range| match count {
         Some(count) => range.len() <= count.get(),
         None => {
-            range.len() <= share(ranks.len(), ranks[range.start]).min(SMALL.0) && sum(&sizes[range.clone()]) <= SMALL.1
+            range.len() <= share(ranks.len(), ranks[range.start]).min(SMALL.0)
+                && sum(&sizes[range.clone()]) <= SMALL.1
         }
     })
 }
@@ -71,11 +77,22 @@ fn sum(sizes: &[u64]) -> u64 {
 
 /// Cuts each range that is too large before its entry of the highest [`rank`].
 fn cut(ranks: &[u64], fits: impl Fn(&Range<usize>) -> bool) -> Vec<Range<usize>> {
-    let (mut chunks, mut open) = (Vec::new(), Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len())));
+    let (mut chunks, mut open) = (
+        Vec::new(),
+        Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len())),
+    );
     while let Some(range) = open.pop() {
         // Among equal lines of a list the middle one wins, which keeps the time from being quadratic.
-        let order = |at: &usize| (ranks[*at], std::cmp::Reverse(at.abs_diff(range.start.midpoint(range.end))));
-        match (range.start + 1..range.end).max_by_key(order).filter(|_| !fits(&range)) {
+        let order = |at: &usize| {
+            (
+                ranks[*at],
+                std::cmp::Reverse(at.abs_diff(range.start.midpoint(range.end))),
+            )
+        };
+        match (range.start + 1..range.end)
+            .max_by_key(order)
+            .filter(|_| !fits(&range))
+        {
             Some(cut) => open.extend([cut..range.end, range.start..cut]),
             None => chunks.push(range),
         }
@@ -102,14 +119,22 @@ mod tests {
             let ranges = small(ranks, &vec![1; ranks.len()], None);
             assert!(ranges.iter().cloned().flatten().eq(0..ranks.len()));
             assert!(ranges.iter().all(|range| range.len() <= SMALL.0));
-            ranges.into_iter().map(|range| ranks[range].to_vec()).collect::<HashSet<_>>()
+            ranges
+                .into_iter()
+                .map(|range| ranks[range].to_vec())
+                .collect::<HashSet<_>>()
         };
         for total in [1, 99, 100, 199, 200, 399, 400, 999, 1_599, 1_600, 10_000] {
-            let mut ranks: Vec<_> = (0..total).map(|number: usize| rank(&number.to_be_bytes()[..])).collect();
+            let mut ranks: Vec<_> = (0..total)
+                .map(|number: usize| rank(&number.to_be_bytes()[..]))
+                .collect();
             let before = chunks(&ranks);
             ranks.insert(total / 3, rank(format!("new {total}").as_bytes()));
             let again: usize = chunks(&ranks).difference(&before).map(Vec::len).sum();
-            assert!(again <= (total / 20 + 1).min(3 * SMALL.0), "{again} of {total}");
+            assert!(
+                again <= (total / 20 + 1).min(3 * SMALL.0),
+                "{again} of {total}"
+            );
         }
     }
 }

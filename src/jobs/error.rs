@@ -15,7 +15,9 @@ pub(crate) enum Error {
     /// It would keep more than its submitter may.
     #[error("{0}")]
     OverQuota(String),
-    #[error("results of its tasks were lost several times before the cluster had copied them; run the job again")]
+    #[error(
+        "results of its tasks were lost several times before the cluster had copied them; run the job again"
+    )]
     ResultsLost,
     #[error(transparent)]
     Content(#[from] ContentError),
@@ -28,7 +30,11 @@ pub(crate) enum Error {
 
 impl Error {
     pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> Self {
-        ClusterError::Refused { kind, message: message.into() }.into()
+        ClusterError::Refused {
+            kind,
+            message: message.into(),
+        }
+        .into()
     }
 }
 

@@ -96,23 +96,43 @@ pub struct Executor<'a> {
 
 impl Drop for Executor<'_> {
     fn drop(&mut self) {
-        let Some(running) = self.foreground.take() else { return };
-        let Some(cluster) = self.run.jobs.cluster.clone() else { return };
+        let Some(running) = self.foreground.take() else {
+            return;
+        };
+        let Some(cluster) = self.run.jobs.cluster.clone() else {
+            return;
+        };
         let ids = std::mem::take(&mut *lock(&self.unfinished));
-        self.run.jobs.tasks.spawn("the end of a job's tasks", async move {
-            // After that the tasks have expired.
-            let _ = tokio::time::timeout(LONG_LIFE, cancel(&cluster, ids.into_iter().collect())).await;
-            drop(running);
-        });
+        self.run
+            .jobs
+            .tasks
+            .spawn("the end of a job's tasks", async move {
+                // After that the tasks have expired.
+                let _ =
+                    tokio::time::timeout(LONG_LIFE, cancel(&cluster, ids.into_iter().collect()))
+                        .await;
+                drop(running);
+            });
     }
 }
 
 impl<'a> Executor<'a> {
     pub fn new(run: &'a Run<'a>, number: usize, params: Params) -> Self {
         let (fetches, retries) = (Semaphore::new(FETCHES), Semaphore::new(RETRIES));
-        let (foreground, (unfinished, refusal)) =
-            (run.detached.is_none().then(|| run.jobs.stages.token()), Default::default());
-        Executor { run, number, params, fetches, retries, unfinished, refusal, foreground }
+        let (foreground, (unfinished, refusal)) = (
+            run.detached.is_none().then(|| run.jobs.stages.token()),
+            Default::default(),
+        );
+        Executor {
+            run,
+            number,
+            params,
+            fetches,
+            retries,
+            unfinished,
+            refusal,
+            foreground,
+        }
     }
 
     fn kind(&self) -> &str {
@@ -126,9 +146,16 @@ impl<'a> Executor<'a> {
             let task = lock(&self.unfinished).first().copied();
             let mut waiting = lock(&self.refusal).clone();
             if let (Some(task), Some(cluster)) = (task, &self.run.jobs.cluster) {
-                waiting = cluster.task_waits(task).boxed().await.ok().flatten().or(waiting);
+                waiting = cluster
+                    .task_waits(task)
+                    .boxed()
+                    .await
+                    .ok()
+                    .flatten()
+                    .or(waiting);
             }
-            self.run.update(self.number, |stage| stage.waiting = waiting);
+            self.run
+                .update(self.number, |stage| stage.waiting = waiting);
         }
     }
 
@@ -136,9 +163,15 @@ impl<'a> Executor<'a> {
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
             let (id, ended) = self.run_here(task.input).boxed().await;
-            if let Ended::Completed { result: Some(result), .. } = ended {
+            if let Ended::Completed {
+                result: Some(result),
+                ..
+            } = ended
+            {
                 // The runner holds it for some minutes only.
-                self.run.holds.insert(result, self.run.jobs.content.hold(result).await?);
+                self.run
+                    .holds
+                    .insert(result, self.run.jobs.content.hold(result).await?);
             }
             return Ok((id, ended));
         }
@@ -146,11 +179,20 @@ impl<'a> Executor<'a> {
         loop {
             runs += 1;
             let (id, ended) = self.run_in_cluster(task, runs).await?;
-            let Ended::Completed { result: Some(result), ref worker } = ended else { return Ok((id, ended)) };
+            let Ended::Completed {
+                result: Some(result),
+                ref worker,
+            } = ended
+            else {
+                return Ok((id, ended));
+            };
             match self.fetch(result, worker.as_deref().copied()).boxed().await {
                 Ok(()) => return Ok((id, ended)),
                 Err(error @ Error::OverQuota(_)) => return Err(error),
-                Err(error) if runs < MAX_RUNS && matches!(error.kind(), Kind::NotFound | Kind::Timeout) => {
+                Err(error)
+                    if runs < MAX_RUNS
+                        && matches!(error.kind(), Kind::NotFound | Kind::Timeout) =>
+                {
                     tracing::info!(%result, "a task of a job runs again, because its result cannot be fetched: {error}");
                 }
                 Err(error) => return Ok((id, Ended::Stopped(error.to_string()))),
@@ -163,11 +205,30 @@ impl<'a> Executor<'a> {
         let mut attempts = 1;
         loop {
             let id = TaskId(random::bytes());
-            match self.run.jobs.run_task_as(id, self.kind().into(), Some(input), self.params.clone()).await {
-                Ok(result) => return (None, Ended::Completed { result: result.cid, worker: None }),
+            match self
+                .run
+                .jobs
+                .run_task_as(id, self.kind().into(), Some(input), self.params.clone())
+                .await
+            {
+                Ok(result) => {
+                    return (
+                        None,
+                        Ended::Completed {
+                            result: result.cid,
+                            worker: None,
+                        },
+                    );
+                }
                 Err(error) if error.retryable() && attempts < MAX_ATTEMPTS => attempts += 1,
                 Err(error) => {
-                    let has_log = self.run.jobs.runner.output_here(id, None, 0).await.is_some();
+                    let has_log = self
+                        .run
+                        .jobs
+                        .runner
+                        .output_here(id, None, 0)
+                        .await
+                        .is_some();
                     return (has_log.then_some(id), Ended::Failed(error.to_string()));
                 }
             }
@@ -175,11 +236,28 @@ impl<'a> Executor<'a> {
         }
     }
 
-    async fn run_in_cluster(&self, task: &Task, run: usize) -> Result<(Option<TaskId>, Ended), Error> {
-        let (Run { jobs, job, detached, .. }, mut params) = (self.run, self.params.clone());
-        params.insert(IN_JOB.into(), detached.as_ref().map_or("", |detached| detached.id).into());
+    async fn run_in_cluster(
+        &self,
+        task: &Task,
+        run: usize,
+    ) -> Result<(Option<TaskId>, Ended), Error> {
+        let (
+            Run {
+                jobs,
+                job,
+                detached,
+                ..
+            },
+            mut params,
+        ) = (self.run, self.params.clone());
+        params.insert(
+            IN_JOB.into(),
+            detached.as_ref().map_or("", |detached| detached.id).into(),
+        );
         if let Some(near) = task.near {
-            params.entry(NEAR.into()).or_insert_with(|| near.to_string());
+            params
+                .entry(NEAR.into())
+                .or_insert_with(|| near.to_string());
             params.insert(BYTES.into(), task.bytes.to_string());
         }
         if job.parallel.is_none_or(|most| most >= MAX_AT_ONCE) {
@@ -193,12 +271,18 @@ impl<'a> Executor<'a> {
                 None => self.submit(task.input, &params, life).boxed(),
                 Some(detached) => {
                     let is_first = runs == 1 && life.is_zero();
-                    self.submit_detached(detached, self.spec(detached, task, params.clone(), run, is_first)).boxed()
+                    self.submit_detached(
+                        detached,
+                        self.spec(detached, task, params.clone(), run, is_first),
+                    )
+                    .boxed()
                 }
             };
             let id = match submitting.await {
                 Ok(id) => id,
-                Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
+                Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => {
+                    return Err(error.into());
+                }
                 // The submission took so long that tasks of its age are pruned.
                 Err(error) if error.kind() == Kind::Conflict && runs < MAX_RUNS => {
                     runs += 1;
@@ -226,7 +310,14 @@ impl<'a> Executor<'a> {
         let mut seen = 0;
         loop {
             let body = match &self.run.detached {
-                None => match self.run.jobs.cluster()?.wait_outcome(id, RECEIPT_LIMIT).boxed().await {
+                None => match self
+                    .run
+                    .jobs
+                    .cluster()?
+                    .wait_outcome(id, RECEIPT_LIMIT)
+                    .boxed()
+                    .await
+                {
                     Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => continue,
                     receipt => receipt?.body,
                 },
@@ -240,10 +331,22 @@ impl<'a> Executor<'a> {
                     ReceiptBody::of(&record)
                 }
             };
-            let ReceiptBody::Outcome { state, result, worker, error, .. } = body else { continue };
+            let ReceiptBody::Outcome {
+                state,
+                result,
+                worker,
+                error,
+                ..
+            } = body
+            else {
+                continue;
+            };
             let error = error.unwrap_or_else(|| state.to_string());
             let ended = match state {
-                TaskState::Completed => Ended::Completed { result, worker: worker.map(Box::new) },
+                TaskState::Completed => Ended::Completed {
+                    result,
+                    worker: worker.map(Box::new),
+                },
                 TaskState::Failed => Ended::Failed(error),
                 _ => Ended::Stopped(error),
             };
@@ -256,8 +359,12 @@ impl<'a> Executor<'a> {
         self.run.journal(|journal| {
             let listed = journal.task(&record.id.to_string());
             listed.stage.clone_from(&self.run.plans[self.number].name);
-            (listed.entries, listed.first) = (task.range.len(), shortened(&task.first, MAX_NAME_BYTES));
-            (listed.worker, listed.error) = (record.worker.map(|worker| worker.to_string()), record.error.clone());
+            (listed.entries, listed.first) =
+                (task.range.len(), shortened(&task.first, MAX_NAME_BYTES));
+            (listed.worker, listed.error) = (
+                record.worker.map(|worker| worker.to_string()),
+                record.error.clone(),
+            );
             listed.ended_ms = record.state.is_final().then_some(record.changed_ms);
             listed.state = match record.state {
                 TaskState::Pending => JobState::Pending,
@@ -273,10 +380,20 @@ impl<'a> Executor<'a> {
     }
 
     /// The spec of a detached job's task. The next leader derives the same first one, and so finds the task in the log.
-    fn spec(&self, job: &Detached<'_>, task: &Task, params: Params, run: usize, is_first: bool) -> TaskSpec {
+    fn spec(
+        &self,
+        job: &Detached<'_>,
+        task: &Task,
+        params: Params,
+        run: usize,
+        is_first: bool,
+    ) -> TaskSpec {
         let now_ms = job.leader.now_ms();
         let (created_ms, life_ms) = match is_first {
-            true => (now_ms - now_ms.saturating_sub(job.round_ms) % WINDOW_MS, 2 * WINDOW_MS),
+            true => (
+                now_ms - now_ms.saturating_sub(job.round_ms) % WINDOW_MS,
+                2 * WINDOW_MS,
+            ),
             false => (now_ms, MAX_LIFE_MS),
         };
         let hash = digest(&(job.round_ms, self.number, task.range.start, task.retry, run));
@@ -294,13 +411,20 @@ impl<'a> Executor<'a> {
     }
 
     /// Submits a task of a detached job; waits while the cluster has no capacity for it.
-    async fn submit_detached(&self, job: &Detached<'_>, spec: TaskSpec) -> Result<TaskId, ClusterError> {
+    async fn submit_detached(
+        &self,
+        job: &Detached<'_>,
+        spec: TaskSpec,
+    ) -> Result<TaskId, ClusterError> {
         let (id, mut permit) = (spec.id(), None);
         while let Err(error) = job.leader.submit(&spec).await {
             if !is_passing(&error) {
                 return Err(error);
             } else if spec.not_after_ms <= job.leader.now_ms() {
-                return Err(ClusterError::Refused { kind: Kind::Conflict, message: error.to_string() });
+                return Err(ClusterError::Refused {
+                    kind: Kind::Conflict,
+                    message: error.to_string(),
+                });
             }
             *lock(&self.refusal) = Some(error.to_string());
             match permit {
@@ -313,7 +437,12 @@ impl<'a> Executor<'a> {
     }
 
     /// Submits a task; waits while the cluster has no capacity for it or cannot be reached.
-    async fn submit(&self, input: Cid, params: &Params, life: Duration) -> Result<TaskId, ClusterError> {
+    async fn submit(
+        &self,
+        input: Cid,
+        params: &Params,
+        life: Duration,
+    ) -> Result<TaskId, ClusterError> {
         let (cluster, mut unanswered, mut permit) = (self.run.jobs.cluster()?, None, None);
         loop {
             // The same spec is the same task, which may have been accepted already.
@@ -321,15 +450,27 @@ impl<'a> Executor<'a> {
             let signed = match unanswered.take() {
                 Some(signed) => signed,
                 None => {
-                    cluster.sign_task(self.run.job.priority, self.kind(), Some(input), params.clone(), life).await?
+                    cluster
+                        .sign_task(
+                            self.run.job.priority,
+                            self.kind(),
+                            Some(input),
+                            params.clone(),
+                            life,
+                        )
+                        .await?
                 }
             };
             let id = signed.spec.id();
             lock(&self.unfinished).insert(id);
-            let Err(error) = cluster.offer_task(&signed).await else { return Ok(id) };
+            let Err(error) = cluster.offer_task(&signed).await else {
+                return Ok(id);
+            };
             let is_busy = error.kind() == Kind::Busy;
-            if matches!(error, ClusterError::NoLeader { .. } | ClusterError::Timeout { .. })
-                || is_busy && was_unanswered
+            if matches!(
+                error,
+                ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }
+            ) || is_busy && was_unanswered
             {
                 unanswered = Some(signed);
             } else {
@@ -349,8 +490,13 @@ impl<'a> Executor<'a> {
     /// Fetches a result, which its worker keeps for a limited time.
     async fn fetch(&self, result: Cid, worker: Option<PeerId>) -> Result<(), Error> {
         // The pin of the job's results syncs them.
-        let (_slot, content) = (self.fetches.acquire().await, self.run.jobs.content.without_syncs());
-        let Some(worker) = worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id()) else {
+        let (_slot, content) = (
+            self.fetches.acquire().await,
+            self.run.jobs.content.without_syncs(),
+        );
+        let Some(worker) =
+            worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id())
+        else {
             return self.run.holds.fetch(&content, result).await;
         };
         let cluster = self.run.jobs.cluster()?;
@@ -368,7 +514,9 @@ impl<'a> Executor<'a> {
 /// Cancels tasks; waits while the cluster cannot be reached.
 pub async fn cancel(cluster: &Cluster, ids: Vec<TaskId>) {
     let one = |id| async move {
-        while let Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) = cluster.cancel_task(id).await {
+        while let Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) =
+            cluster.cancel_task(id).await
+        {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     };
@@ -377,10 +525,16 @@ pub async fn cancel(cluster: &Cluster, ids: Vec<TaskId>) {
 
 /// Returns when a member is lost or removed.
 async fn until_lost(cluster: &Cluster, peer: PeerId) {
-    let is_there = |member: &MemberStatus| member.peer == peer && member.state != MemberState::Lost.to_string();
+    let is_there = |member: &MemberStatus| {
+        member.peer == peer && member.state != MemberState::Lost.to_string()
+    };
     loop {
         tokio::time::sleep(CHECK_WORKER).await;
-        if cluster.status().await.is_ok_and(|status| !status.members.iter().any(is_there)) {
+        if cluster
+            .status()
+            .await
+            .is_ok_and(|status| !status.members.iter().any(is_there))
+        {
             return;
         }
     }

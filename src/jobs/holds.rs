@@ -32,7 +32,11 @@ pub struct Holds<'a> {
 
 impl<'a> Holds<'a> {
     pub fn new(quota: Option<(&'a Quota, &'a Charge)>, remote: Option<Remote>) -> Self {
-        Holds { quota, remote, ..Holds::default() }
+        Holds {
+            quota,
+            remote,
+            ..Holds::default()
+        }
     }
 
     /// Returns whether the root is new.
@@ -50,7 +54,9 @@ impl<'a> Holds<'a> {
     }
 
     pub fn is_lost(&self, result: &Cid) -> bool {
-        self.remote.as_ref().is_some_and(|remote| remote.is_lost(result))
+        self.remote
+            .as_ref()
+            .is_some_and(|remote| remote.is_lost(result))
     }
 
     pub fn note_chunk(&self, key: &str, result: Option<Cid>) {
@@ -71,14 +77,23 @@ impl<'a> Holds<'a> {
     }
 
     /// Fetches a result and holds it, or leaves it on the `worker` that has just made it.
-    pub async fn fetch_from(&self, content: &Content, result: Cid, worker: Option<PeerId>) -> Result<(), Error> {
+    pub async fn fetch_from(
+        &self,
+        content: &Content,
+        result: Cid,
+        worker: Option<PeerId>,
+    ) -> Result<(), Error> {
         if self.losses() == 0 && lock(&self.roots).contains_key(&result) {
             return Ok(());
         }
 
         let hold = content.hold(result).await?;
         let remote = match &self.remote {
-            Some(remote) => remote.takes(content, result).boxed().await?.map(|bytes| (remote, bytes)),
+            Some(remote) => remote
+                .takes(content, result)
+                .boxed()
+                .await?
+                .map(|bytes| (remote, bytes)),
             None => None,
         };
 

@@ -34,7 +34,12 @@ pub enum Input {
 
 impl Input {
     /// Reads the folder or list `over`, and notes what it leaves out.
-    pub async fn read(run: &Run<'_>, over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Input, Error> {
+    pub async fn read(
+        run: &Run<'_>,
+        over: Cid,
+        plan: &Plan,
+        notes: &mut Vec<String>,
+    ) -> Result<Input, Error> {
         let jobs = run.data();
         let invalid = |problem: &str| Error::Invalid(format!("{over} {problem}"));
         let needs_files = plan.each || plan.glob.is_some();
@@ -42,14 +47,21 @@ impl Input {
 
         let input = if is_folder && needs_files {
             let mut files = links::files(jobs, over, notes).boxed().await?;
-            files.retain(|file| plan.glob.iter().all(|glob| glob.is_match(OsStr::from_bytes(&file.name))));
+            files.retain(|file| {
+                plan.glob
+                    .iter()
+                    .all(|glob| glob.is_match(OsStr::from_bytes(&file.name)))
+            });
             Input::Entries(files)
         } else if is_folder {
             Input::Entries(entries(run, over, plan, notes).boxed().await?)
         } else if needs_files {
             return Err(invalid("is no folder, which --each and --glob need"));
         } else {
-            Input::Lines(lines(&jobs.content.cat_all(over, MAX_LIST_BYTES).await?).map_err(|why| invalid(&why))?)
+            Input::Lines(
+                lines(&jobs.content.cat_all(over, MAX_LIST_BYTES).await?)
+                    .map_err(|why| invalid(&why))?,
+            )
         };
         if input.len() == 0 {
             let problem = match plan.glob {
@@ -60,11 +72,15 @@ impl Input {
             return Err(invalid(&notes.join("; ")));
         }
         let is_taken = |name: &&String| match &input {
-            Input::Entries(entries) => entries.iter().any(|entry| top_name(entry) == name.as_bytes()),
+            Input::Entries(entries) => entries
+                .iter()
+                .any(|entry| top_name(entry) == name.as_bytes()),
             Input::Lines(_) => *name == LIST,
         };
         match plan.with.keys().find(is_taken) {
-            Some(name) => Err(invalid(&format!("has an entry '{name}' too; choose another name in --with"))),
+            Some(name) => Err(invalid(&format!(
+                "has an entry '{name}' too; choose another name in --with"
+            ))),
             None => Ok(input),
         }
     }
@@ -95,7 +111,10 @@ impl Input {
     /// A program sees which entries share its task, so reuse may change the chunks only with `each`.
     pub fn chunks(&self, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
         let all = 0..self.len();
-        let sizes: Vec<_> = all.clone().map(|at| self.entries().get(at).map_or(0, |entry| entry.tsize)).collect();
+        let sizes: Vec<_> = all
+            .clone()
+            .map(|at| self.entries().get(at).map_or(0, |entry| entry.tsize))
+            .collect();
         let ranks = || Vec::from_iter(all.clone().map(|at| chunks::rank(self.name(at))));
 
         if plan.reduce {
@@ -110,16 +129,26 @@ impl Input {
     }
 
     /// A chunk's entries in the folder of its task; lines are stored as a file.
-    pub async fn part(&self, jobs: &Jobs, chunk: Range<usize>) -> Result<Vec<DirEntry>, ContentError> {
+    pub async fn part(
+        &self,
+        jobs: &Jobs,
+        chunk: Range<usize>,
+    ) -> Result<Vec<DirEntry>, ContentError> {
         match self {
             Input::Entries(entries) => Ok(entries[chunk].to_vec()),
-            Input::Lines(lines) => Ok(vec![jobs.put_file(LIST, lines[chunk].join("\n") + "\n").await?]),
+            Input::Lines(lines) => Ok(vec![
+                jobs.put_file(LIST, lines[chunk].join("\n") + "\n").await?,
+            ]),
         }
     }
 }
 
 pub fn top_name(entry: &DirEntry) -> &[u8] {
-    entry.name.split(|byte| *byte == b'/').next().unwrap_or_default()
+    entry
+        .name
+        .split(|byte| *byte == b'/')
+        .next()
+        .unwrap_or_default()
 }
 
 fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
@@ -128,7 +157,9 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     if malformed || text.contains('\0') {
         return Err("is neither a folder nor a text in UTF-8".into());
     }
-    let lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    let lines = text
+        .split(['\r', '\n'])
+        .filter(|line| !line.trim().is_empty());
     let lines: Vec<String> = lines.take(MAX_ENTRIES + 1).map(str::to_owned).collect();
     if lines.len() > MAX_ENTRIES {
         return Err(format!("has more than {MAX_ENTRIES} lines; split the list"));
@@ -137,7 +168,12 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
 }
 
 /// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their files together.
-async fn entries(run: &Run<'_>, mut over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Vec<DirEntry>, Error> {
+async fn entries(
+    run: &Run<'_>,
+    mut over: Cid,
+    plan: &Plan,
+    notes: &mut Vec<String>,
+) -> Result<Vec<DirEntry>, Error> {
     let jobs = run.data();
     let is_built_in = Registry::builtin().get(&plan.kind).is_ok();
     if !is_built_in || FILE_KINDS.contains(&plan.kind.as_str()) {
@@ -152,13 +188,20 @@ async fn entries(run: &Run<'_>, mut over: Cid, plan: &Plan, notes: &mut Vec<Stri
         return open_large(jobs, top).await;
     }
 
-    let total = top.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
-    let largest = top.iter().find(|entry| entry.tsize > chunks::SMALL.1.max(total / 2));
+    let total = top
+        .iter()
+        .map(|entry| entry.tsize)
+        .fold(0, u64::saturating_add);
+    let largest = top
+        .iter()
+        .find(|entry| entry.tsize > chunks::SMALL.1.max(total / 2));
     if let Some(largest) = largest
         && matches!(jobs.link("", largest.cid).await, Ok((_, true)))
     {
         let name = printable(&largest.name);
-        notes.push(format!("one task got '{name}', which is most of the input; --glob '*' divides subfolders"));
+        notes.push(format!(
+            "one task got '{name}', which is most of the input; --glob '*' divides subfolders"
+        ));
     }
     Ok(top)
 }
@@ -173,7 +216,9 @@ async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Er
     };
     let mut entries = Vec::new();
     for parts in opened.chunk_by(|a, b| top_name(a) == top_name(b)) {
-        let whole = top.binary_search_by(|entry| entry.name[..].cmp(top_name(&parts[0]))).map(|at| &top[at]);
+        let whole = top
+            .binary_search_by(|entry| entry.name[..].cmp(top_name(&parts[0])))
+            .map(|at| &top[at]);
         match whole {
             Ok(whole) if parts.len() <= chunks::SMALL.0 && whole.tsize <= chunks::SMALL.1 => {
                 entries.push(whole.clone())
@@ -196,7 +241,9 @@ async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64) -> Result<Vec<D
             };
             Ok::<_, ContentError>((entry, inner))
         };
-        let mut listed = stream::iter(std::mem::take(&mut level)).map(list).buffer_unordered(READS);
+        let mut listed = stream::iter(std::mem::take(&mut level))
+            .map(list)
+            .buffer_unordered(READS);
         while let Some((entry, inner)) = listed.next().await.transpose()? {
             let Some(inner) = inner.filter(|inner| !inner.is_empty()) else {
                 found.push(entry);

@@ -53,21 +53,35 @@ impl Journal {
         }
         let next = self.tasks.last_key_value().map_or(1, |(last, _)| last + 1);
         let number = *self.numbers.entry(id.into()).or_insert(next);
-        self.tasks.entry(number).or_insert_with(|| JobTask { id: id.into(), ..JobTask::default() })
+        self.tasks.entry(number).or_insert_with(|| JobTask {
+            id: id.into(),
+            ..JobTask::default()
+        })
     }
 
     /// Prepares a journal that was read for a coordinator.
     pub fn resume(&mut self, round_ms: u64) {
         if std::mem::replace(&mut self.round_ms, round_ms) != round_ms {
-            let failed = self.tasks.values_mut().filter(|task| task.state == JobState::Failed);
+            let failed = self
+                .tasks
+                .values_mut()
+                .filter(|task| task.state == JobState::Failed);
             failed.for_each(|task| task.state = JobState::Retried);
         }
-        self.numbers = self.tasks.iter().map(|(number, task)| (task.id.clone(), *number)).collect();
+        self.numbers = self
+            .tasks
+            .iter()
+            .map(|(number, task)| (task.id.clone(), *number))
+            .collect();
     }
 
     /// Marks the tasks that have not ended as cancelled.
     pub fn cancel_rest(&mut self, now_ms: u64) {
-        for task in self.tasks.values_mut().filter(|task| !task.state.has_ended()) {
+        for task in self
+            .tasks
+            .values_mut()
+            .filter(|task| !task.state.has_ended())
+        {
             (task.state, task.ended_ms) = (JobState::Cancelled, Some(now_ms));
         }
     }
@@ -77,6 +91,9 @@ impl Journal {
         let mut matching = later.filter(|(_, task)| state.is_none_or(|state| task.state == state));
         let page: Vec<_> = matching.by_ref().take(limit).collect();
         let next = matching.next().and(page.last()).map(|(number, _)| **number);
-        JobTasks { tasks: page.into_iter().map(|(_, task)| task.clone()).collect(), next }
+        JobTasks {
+            tasks: page.into_iter().map(|(_, task)| task.clone()).collect(),
+            next,
+        }
     }
 }

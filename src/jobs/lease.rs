@@ -29,10 +29,16 @@ impl Lease {
         let owner = owner.to_string();
         // A key of its own, so that the end of an earlier lease on this root does not end this one.
         let id = EntryId::new(&owner, format!("lease/{:x}", random::u64()));
-        let entry = Entry { id, ..Entry::new(&owner, root) };
+        let entry = Entry {
+            id,
+            ..Entry::new(&owner, root)
+        };
 
         let (_release, released) = oneshot::channel();
-        jobs.tasks.spawn("lease of a job", keep(cluster.clone(), entry.clone(), released).boxed());
+        jobs.tasks.spawn(
+            "lease of a job",
+            keep(cluster.clone(), entry.clone(), released).boxed(),
+        );
 
         loop {
             match renew(cluster, &entry).await {
@@ -52,12 +58,19 @@ async fn keep(cluster: Cluster, entry: Entry, mut released: oneshot::Receiver<()
         }
     }
 
-    if let Err(error) = cluster.change_catalog(Change::Remove(vec![entry.id])).boxed().await {
+    if let Err(error) = cluster
+        .change_catalog(Change::Remove(vec![entry.id]))
+        .boxed()
+        .await
+    {
         tracing::debug!(%error, "the lease on a job's results is left to expire");
     }
 }
 
 async fn renew(cluster: &Cluster, entry: &Entry) -> Result<(), ClusterError> {
-    let entry = Entry { expires_ms: Some(cluster.time_in(LIFETIME)), ..entry.clone() };
+    let entry = Entry {
+        expires_ms: Some(cluster.time_in(LIFETIME)),
+        ..entry.clone()
+    };
     cluster.put_entries(vec![entry], None).boxed().await
 }

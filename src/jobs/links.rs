@@ -41,14 +41,23 @@ enum Extent {
 }
 
 /// The files below `root` at any depth, named by their paths.
-pub async fn files(jobs: &Jobs, root: Cid, notes: &mut Vec<String>) -> Result<Vec<DirEntry>, Error> {
+pub async fn files(
+    jobs: &Jobs,
+    root: Cid,
+    notes: &mut Vec<String>,
+) -> Result<Vec<DirEntry>, Error> {
     let paths = flatten(scan(&jobs.content, root, Extent::All).await?).await?;
     notes.extend(describe(&paths.broken).map(|links| format!("left out {links}")));
     Ok(paths.files)
 }
 
 /// The folder `root` with each link replaced by its target.
-pub async fn follow(jobs: &Jobs, root: Cid, holds: &Holds<'_>, notes: &mut Vec<String>) -> Result<Cid, Error> {
+pub async fn follow(
+    jobs: &Jobs,
+    root: Cid,
+    holds: &Holds<'_>,
+    notes: &mut Vec<String>,
+) -> Result<Cid, Error> {
     let tree = scan(&jobs.content, root, Extent::Nearby).await?;
     if tree.unread > 0 {
         notes.push(format!(
@@ -61,7 +70,11 @@ pub async fn follow(jobs: &Jobs, root: Cid, holds: &Holds<'_>, notes: &mut Vec<S
         return Ok(root);
     }
 
-    let Paths { files, folders, broken } = flatten(tree).await?;
+    let Paths {
+        files,
+        folders,
+        broken,
+    } = flatten(tree).await?;
     notes.extend(describe(&broken).map(|links| format!("left out {links}")));
 
     let write = async {
@@ -83,18 +96,27 @@ pub async fn follow(jobs: &Jobs, root: Cid, holds: &Holds<'_>, notes: &mut Vec<S
 pub async fn check_shared(jobs: &Jobs, name: &str, root: Cid) -> Result<Option<String>, Error> {
     let tree = scan(&jobs.content, root, Extent::Nearby).await?;
     if matches!(tree.nodes.get(&root), Some(Node::Link(_))) {
-        return Err(Error::Invalid(format!("'{name}' of --with is a symbolic link; name its target instead")));
+        return Err(Error::Invalid(format!(
+            "'{name}' of --with is a symbolic link; name its target instead"
+        )));
     }
     if !tree.has_links() {
         return Ok(None);
     }
 
-    Ok(describe(&flatten(tree).await?.broken).map(|links| format!("'{name}' of --with has {links}")))
+    Ok(describe(&flatten(tree).await?.broken)
+        .map(|links| format!("'{name}' of --with has {links}")))
 }
 
 /// The first of some paths, and the number of the others.
 pub(crate) fn name_some<T: AsRef<[u8]>>(paths: &[T]) -> String {
-    let named = Vec::from_iter(paths.iter().take(MAX_NAMED).map(|path| printable(path.as_ref()))).join(", ");
+    let named = Vec::from_iter(
+        paths
+            .iter()
+            .take(MAX_NAMED)
+            .map(|path| printable(path.as_ref())),
+    )
+    .join(", ");
     match paths.len().saturating_sub(MAX_NAMED) {
         0 => named,
         more => format!("{named} and {more} more"),
@@ -107,7 +129,9 @@ fn describe(broken: &[Vec<u8>]) -> Option<String> {
 }
 
 async fn flatten(tree: Tree) -> Result<Paths, Error> {
-    spawn_blocking(move || tree.flatten()).await.map_err(|_| ClusterError::Stopped)?
+    spawn_blocking(move || tree.flatten())
+        .await
+        .map_err(|_| ClusterError::Stopped)?
 }
 
 async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Error> {
@@ -120,7 +144,11 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
         (cid, node)
     };
 
-    let mut tree = Tree { root, nodes: HashMap::new(), unread: 0 };
+    let mut tree = Tree {
+        root,
+        nodes: HashMap::new(),
+        unread: 0,
+    };
     let mut seen = HashSet::new();
     let mut level = vec![root];
     let mut entries = 0;
@@ -128,7 +156,9 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
 
     'levels: for _ in 0..=MAX_DEPTH {
         tree.unread += level.len();
-        let mut nodes = stream::iter(std::mem::take(&mut level)).map(read_one).buffer_unordered(READS);
+        let mut nodes = stream::iter(std::mem::take(&mut level))
+            .map(read_one)
+            .buffer_unordered(READS);
         while let Some((cid, node)) = nodes.next().await {
             let node = match node {
                 // Then only the tasks fail whose entries cannot be read.
@@ -141,7 +171,8 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
                     entries += inner.len();
                     for entry in inner {
                         name_bytes += entry.name.len();
-                        if Codec::from(entry.cid.codec()) == Codec::DagPb && seen.insert(entry.cid) {
+                        if Codec::from(entry.cid.codec()) == Codec::DagPb && seen.insert(entry.cid)
+                        {
                             level.push(entry.cid);
                         }
                     }
@@ -159,15 +190,28 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
     }
 
     tree.unread += level.len();
-    if tree.unread > 0 && extent == Extent::All { Err(too_large()) } else { Ok(tree) }
+    if tree.unread > 0 && extent == Extent::All {
+        Err(too_large())
+    } else {
+        Ok(tree)
+    }
 }
 
-async fn read_nearby(content: &Content, cid: Cid, fetched: &AtomicU64) -> Result<Option<Node>, ContentError> {
+async fn read_nearby(
+    content: &Content,
+    cid: Cid,
+    fetched: &AtomicU64,
+) -> Result<Option<Node>, ContentError> {
     let mut found = read(&content.offline(), cid).await;
     if found.is_err() && fetched.load(Ordering::Relaxed) < MAX_FETCHED_BYTES {
         found = read(&content.with_timeout(FETCH_TIMEOUT), cid).await;
         // After a timeout, each further fetch could take as long.
-        fetched.fetch_add(found.as_ref().map_or(MAX_FETCHED_BYTES, |(_, bytes)| *bytes), Ordering::Relaxed);
+        fetched.fetch_add(
+            found
+                .as_ref()
+                .map_or(MAX_FETCHED_BYTES, |(_, bytes)| *bytes),
+            Ordering::Relaxed,
+        );
     }
     Ok(found?.0)
 }
@@ -177,10 +221,12 @@ async fn read(content: &Content, cid: Cid) -> Result<(Option<Node>, u64), Conten
     let stat = content.node_stat(&cid.into()).boxed().await?;
     let node = match stat.kind {
         EntryKind::Directory => Some(Node::Folder(content.directory_links(cid).boxed().await?)),
-        EntryKind::Symlink => match UnixFsNode::decode(&cid, &content.block_get(&cid).boxed().await?)? {
-            UnixFsNode::Symlink(target) => Some(Node::Link(target)),
-            _ => None,
-        },
+        EntryKind::Symlink => {
+            match UnixFsNode::decode(&cid, &content.block_get(&cid).boxed().await?)? {
+                UnixFsNode::Symlink(target) => Some(Node::Link(target)),
+                _ => None,
+            }
+        }
         _ => None,
     };
     Ok((node, stat.block_size))

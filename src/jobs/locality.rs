@@ -28,12 +28,16 @@ impl Locality {
     /// Looks up the parts of an input that was just read, and may sort its entries by them.
     pub async fn arrange(jobs: &Jobs, input: &mut Input, plan: &Plan, is_reused: bool) -> Locality {
         let mut locality = Locality::default();
-        let (Input::Entries(entries), Some(_)) = (input, &jobs.cluster) else { return locality };
+        let (Input::Entries(entries), Some(_)) = (input, &jobs.cluster) else {
+            return locality;
+        };
 
         let mut numbers = HashMap::new();
         for entry in entries.iter() {
             let place = jobs.content.place_of(&entry.cid).await;
-            let root = place.filter(|place| place.whole_bytes.is_none()).map(|place| place.root);
+            let root = place
+                .filter(|place| place.whole_bytes.is_none())
+                .map(|place| place.root);
             locality.is_spread |= root.is_some();
 
             let number = *numbers.entry(root).or_insert(locality.roots.len());
@@ -68,7 +72,12 @@ impl Locality {
     }
 
     /// Cuts chunks where a part ends, unless their results are reused or the user has chosen their size.
-    pub fn align(&self, chunks: Vec<Range<usize>>, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
+    pub fn align(
+        &self,
+        chunks: Vec<Range<usize>>,
+        plan: &Plan,
+        is_reused: bool,
+    ) -> Vec<Range<usize>> {
         if !self.is_spread || !plan.each || is_reused || plan.reduce || plan.chunk.is_some() {
             return chunks;
         }
@@ -87,7 +96,12 @@ impl Locality {
     /// The part with most of a chunk's bytes.
     pub fn near(&self, input: &Input, chunk: Range<usize>) -> Option<Cid> {
         let mut bytes = BTreeMap::<usize, u64>::new();
-        for (part, entry) in self.parts.get(chunk.clone())?.iter().zip(input.entries().get(chunk)?) {
+        for (part, entry) in self
+            .parts
+            .get(chunk.clone())?
+            .iter()
+            .zip(input.entries().get(chunk)?)
+        {
             let sum = bytes.entry(*part).or_default();
             *sum = sum.saturating_add(entry.tsize);
         }

@@ -65,22 +65,66 @@ impl Jobs {
         ReceiverStream::new(logs)
     }
 
-    async fn send_logs(&self, id: String, state: Option<JobState>, follow: bool, sink: &Sink) -> Result<(), Error> {
+    async fn send_logs(
+        &self,
+        id: String,
+        state: Option<JobState>,
+        follow: bool,
+        sink: &Sink,
+    ) -> Result<(), Error> {
         let (mut cursors, mut wait_ms) = (HashMap::<String, Cursor>::new(), None);
         loop {
-            let status: JobStatus = self.call(Request::Status { id: id.clone(), wait_ms }).await?;
-            let (is_last, mut after, mut read) = (!follow || status.state.has_ended(), Some(0), HashMap::new());
+            let status: JobStatus = self
+                .call(Request::Status {
+                    id: id.clone(),
+                    wait_ms,
+                })
+                .await?;
+            let (is_last, mut after, mut read) =
+                (!follow || status.state.has_ended(), Some(0), HashMap::new());
             while after.is_some() {
-                let page: JobTasks = self.call(Request::Tasks { id: id.clone(), state, after, limit: None }).await?;
+                let page: JobTasks = self
+                    .call(Request::Tasks {
+                        id: id.clone(),
+                        state,
+                        after,
+                        limit: None,
+                    })
+                    .await?;
                 let read_on = |task: JobTask| {
                     let mut cursor = cursors.get(&task.id).copied().unwrap_or_default();
-                    async move { (self.read_log(&task, &mut cursor, is_last).await, task, cursor) }
+                    async move {
+                        (
+                            self.read_log(&task, &mut cursor, is_last).await,
+                            task,
+                            cursor,
+                        )
+                    }
                 };
                 let mut logs = stream::iter(page.tasks).map(read_on).buffered(READS);
-                while let Some((text, JobTask { id, stage, first, worker, .. }, cursor)) = logs.next().await {
+                while let Some((
+                    text,
+                    JobTask {
+                        id,
+                        stage,
+                        first,
+                        worker,
+                        ..
+                    },
+                    cursor,
+                )) = logs.next().await
+                {
                     read.insert(id.clone(), cursor);
                     if !text.is_empty() {
-                        let _ = sink.send(Ok(JobLog { task: id, stage, first, worker, text })).await;
+                        let _ = sink
+                            .send(Ok(JobLog {
+                                task: id,
+                                stage,
+                                first,
+                                worker,
+                                text,
+                            }))
+                            .await;
                     }
                 }
                 after = page.next;
@@ -95,15 +139,24 @@ impl Jobs {
     pub(super) async fn log_tails(&self, tasks: Vec<JobTask>) -> Vec<JobLog> {
         let read = |task: JobTask| async move {
             let mut text = self.read_log(&task, &mut Cursor::default(), true).await;
-            let text = text.split_off(text.ceil_char_boundary(text.len().saturating_sub(TAIL_BYTES)));
-            JobLog { task: task.id, stage: task.stage, first: task.first, worker: task.worker, text }
+            let text =
+                text.split_off(text.ceil_char_boundary(text.len().saturating_sub(TAIL_BYTES)));
+            JobLog {
+                task: task.id,
+                stage: task.stage,
+                first: task.first,
+                worker: task.worker,
+                text,
+            }
         };
         futures::future::join_all(tasks.into_iter().map(read)).await
     }
 
     /// What a task has printed since `cursor`.
     async fn read_log(&self, task: &JobTask, cursor: &mut Cursor, is_last: bool) -> String {
-        let (Ok(id), false) = (task.id.parse(), cursor.is_done) else { return String::new() };
+        let (Ok(id), false) = (task.id.parse(), cursor.is_done) else {
+            return String::new();
+        };
         cursor.is_done = is_last || task.state.has_ended();
         let (mut bytes, mut remarks, mut until) = (Vec::new(), Vec::new(), None);
         // A program that prints faster than this reads would have no end.
@@ -111,13 +164,24 @@ impl Jobs {
             && task.worker.is_some()
             && until.is_none_or(|until| cursor.offset < until)
         {
-            match cluster.task_output(id, cursor.attempt, cursor.offset, Duration::ZERO).boxed().await {
+            match cluster
+                .task_output(id, cursor.attempt, cursor.offset, Duration::ZERO)
+                .boxed()
+                .await
+            {
                 Ok(part) if part.data.is_empty() => break,
                 Ok(part) => {
                     if part.offset > cursor.offset {
-                        bytes.extend(format!("[{} bytes are no longer kept]\n", part.offset - cursor.offset).bytes());
+                        bytes.extend(
+                            format!(
+                                "[{} bytes are no longer kept]\n",
+                                part.offset - cursor.offset
+                            )
+                            .bytes(),
+                        );
                     }
-                    (cursor.attempt, cursor.offset) = (part.fence, part.offset + part.data.len() as u64);
+                    (cursor.attempt, cursor.offset) =
+                        (part.fence, part.offset + part.data.len() as u64);
                     until.get_or_insert(part.printed);
                     bytes.extend(part.data);
                 }
@@ -127,10 +191,23 @@ impl Jobs {
                 }
             }
         }
-        let unfinished = bytes.iter().rev().take_while(|byte| **byte != b'\n').count();
+        let unfinished = bytes
+            .iter()
+            .rev()
+            .take_while(|byte| **byte != b'\n')
+            .count();
         if cursor.is_done {
-            remarks.extend(task.error.iter().map(|error| format!("[{}: {error}]\n", task.state.name())));
-            bytes.extend((unfinished > 0).then_some(b'\n').into_iter().chain(remarks.concat().into_bytes()));
+            remarks.extend(
+                task.error
+                    .iter()
+                    .map(|error| format!("[{}: {error}]\n", task.state.name())),
+            );
+            bytes.extend(
+                (unfinished > 0)
+                    .then_some(b'\n')
+                    .into_iter()
+                    .chain(remarks.concat().into_bytes()),
+            );
         } else if unfinished < MAX_LINE_BYTES {
             bytes.truncate(bytes.len() - unfinished);
             cursor.offset = cursor.offset.saturating_sub(unfinished as u64);

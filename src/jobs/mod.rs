@@ -97,11 +97,24 @@ impl Jobs {
     ) -> Self {
         let (stopping, stages) = Default::default();
         let cluster = online.as_ref().map(|(_, cluster)| cluster.clone());
-        let jobs = Jobs { content, names, cluster, registry, runner, import, tasks: tasks.clone(), stopping, stages };
+        let jobs = Jobs {
+            content,
+            names,
+            cluster,
+            registry,
+            runner,
+            import,
+            tasks: tasks.clone(),
+            stopping,
+            stages,
+        };
 
         if let Some((net, cluster)) = online {
             let detached = jobs.for_cluster();
-            tasks.spawn("detached jobs", Box::pin(leader::serve(detached, cluster.clone())));
+            tasks.spawn(
+                "detached jobs",
+                Box::pin(leader::serve(detached, cluster.clone())),
+            );
             tasks.spawn("jobs over pubsub", Box::pin(topics::serve(cluster, net)));
         }
         jobs
@@ -109,7 +122,10 @@ impl Jobs {
 
     /// See [`TaskRunner::for_owner`].
     pub fn for_owner(&self) -> Self {
-        Jobs { runner: self.runner.for_owner(), ..self.clone() }
+        Jobs {
+            runner: self.runner.for_owner(),
+            ..self.clone()
+        }
     }
 
     fn cluster(&self) -> Result<&Cluster, ClusterError> {
@@ -120,8 +136,13 @@ impl Jobs {
     pub async fn stop(&self) {
         self.stopping.cancel();
         self.stages.close();
-        if tokio::time::timeout(STOP_LIMIT, self.stages.wait()).await.is_err() {
-            tracing::warn!("some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them");
+        if tokio::time::timeout(STOP_LIMIT, self.stages.wait())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them"
+            );
         }
 
         // A daemon does this when it starts, but this repo may never have one.
@@ -137,7 +158,8 @@ impl Jobs {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        self.run_task_as(TaskId(random::bytes()), kind, input, params).await
+        self.run_task_as(TaskId(random::bytes()), kind, input, params)
+            .await
     }
 
     /// `task` is new for each attempt, and names its log and the hold on its result.
@@ -170,7 +192,9 @@ impl Jobs {
 
     async fn resolve(&self, path: &str) -> Result<Cid, Error> {
         let path = match ContentPath::is_named(path) {
-            true => Box::pin(self.names.resolve_path(path)).await.map_err(|error| Error::Invalid(error.to_string()))?,
+            true => Box::pin(self.names.resolve_path(path))
+                .await
+                .map_err(|error| Error::Invalid(error.to_string()))?,
             false => DagPath::parse(path).map_err(ContentError::from)?,
         };
         Ok(Box::pin(self.content.resolve(&path)).await?)
@@ -180,13 +204,30 @@ impl Jobs {
     pub async fn link(&self, name: &str, cid: Cid) -> Result<(DirEntry, bool), ContentError> {
         let stat = Box::pin(self.content.node_stat(&cid.into())).await?;
         let tsize = stat.cumulative_size.unwrap_or(stat.block_size);
-        Ok((DirEntry { name: name.into(), cid, tsize }, stat.kind == EntryKind::Directory))
+        Ok((
+            DirEntry {
+                name: name.into(),
+                cid,
+                tsize,
+            },
+            stat.kind == EntryKind::Directory,
+        ))
     }
 
     /// Stores a file without a pin; returns its entry.
     async fn put_file(&self, name: &str, text: String) -> Result<DirEntry, ContentError> {
-        let options = AddOptions { pin: false, params: self.import.clone(), ..AddOptions::default() };
-        let file = Box::pin(self.content.offline().without_syncs().add_bytes(text, options)).await?;
+        let options = AddOptions {
+            pin: false,
+            params: self.import.clone(),
+            ..AddOptions::default()
+        };
+        let file = Box::pin(
+            self.content
+                .offline()
+                .without_syncs()
+                .add_bytes(text, options),
+        )
+        .await?;
         Ok(self.link(name, file.cid).await?.0)
     }
 }
@@ -200,7 +241,8 @@ fn to_json(value: &impl serde::Serialize) -> String {
 }
 
 fn from_json<T: serde::de::DeserializeOwned>(json: impl AsRef<[u8]>) -> Result<T, Error> {
-    serde_json::from_slice(json.as_ref()).map_err(|error| Error::Invalid(format!("unexpected JSON: {error}")))
+    serde_json::from_slice(json.as_ref())
+        .map_err(|error| Error::Invalid(format!("unexpected JSON: {error}")))
 }
 
 /// The SHA2-256 of a value in CBOR.

@@ -40,7 +40,10 @@ pub struct Total(Arc<AtomicU64>);
 
 impl Total {
     pub fn charge(&self, bytes: u64) -> Charge {
-        let charge = Charge { total: self.clone(), bytes: AtomicU64::new(0) };
+        let charge = Charge {
+            total: self.clone(),
+            bytes: AtomicU64::new(0),
+        };
         charge.set(bytes);
         charge
     }
@@ -94,7 +97,11 @@ impl Usage<Charge> {
     }
 
     pub fn bytes(&self) -> Usage<u64> {
-        Usage { inputs: self.inputs.bytes(), results: self.results.bytes(), journal: self.journal.bytes() }
+        Usage {
+            inputs: self.inputs.bytes(),
+            results: self.results.bytes(),
+            journal: self.journal.bytes(),
+        }
     }
 
     pub fn clear(&self) {

@@ -71,8 +71,16 @@ impl Remote {
         Some(Remote {
             cluster: jobs.cluster.clone()?,
             jobs: jobs.for_cluster(),
-            owner: Owner::Job(data_encoding::BASE32_NOPAD.encode(&random::bytes::<10>()).to_ascii_lowercase()),
-            max_local_bytes: if is_detached { LEADER_BYTES.min(capacity / LEADER_SHARE) } else { u64::MAX },
+            owner: Owner::Job(
+                data_encoding::BASE32_NOPAD
+                    .encode(&random::bytes::<10>())
+                    .to_ascii_lowercase(),
+            ),
+            max_local_bytes: if is_detached {
+                LEADER_BYTES.min(capacity / LEADER_SHARE)
+            } else {
+                u64::MAX
+            },
             is_possible: OnceCell::new(),
             state: Mutex::default(),
         })
@@ -92,7 +100,11 @@ impl Remote {
         if content.has_all_blocks(&result).boxed().await? {
             return Ok(None);
         }
-        let stat = content.for_purpose(Purpose::Job).node_stat(&result.into()).boxed().await?;
+        let stat = content
+            .for_purpose(Purpose::Job)
+            .node_stat(&result.into())
+            .boxed()
+            .await?;
         let bytes = stat.cumulative_size.unwrap_or(stat.block_size);
 
         if !self.is_active() && (self.reserve(bytes).await || !self.is_possible().await) {
@@ -116,14 +128,30 @@ impl Remote {
     }
 
     async fn is_possible(&self) -> bool {
-        let ask = || self.cluster.feature_level().map(|level| level.map(|level| level >= HOLDS_LEVEL)).boxed();
+        let ask = || {
+            self.cluster
+                .feature_level()
+                .map(|level| level.map(|level| level >= HOLDS_LEVEL))
+                .boxed()
+        };
         // Without an answer a fetch would fill this node, whereas a lease waits for the masters.
-        self.is_possible.get_or_try_init(ask).await.copied().unwrap_or(true)
+        self.is_possible
+            .get_or_try_init(ask)
+            .await
+            .copied()
+            .unwrap_or(true)
     }
 
     pub fn insert(&self, result: Cid, worker: Option<PeerId>, bytes: u64) {
         let mut state = self.state();
-        state.results.insert(result, RemoteResult { worker, bytes, is_leased: false });
+        state.results.insert(
+            result,
+            RemoteResult {
+                worker,
+                bytes,
+                is_leased: false,
+            },
+        );
         state.lost.remove(&result);
     }
 
@@ -137,7 +165,11 @@ impl Remote {
     }
 
     /// Awaits the end of a stage that began at so many `losses`, unless results are lost.
-    pub async fn unless_lost<T>(&self, losses: usize, end: BoxFuture<'_, Result<T, Error>>) -> Result<T, Error> {
+    pub async fn unless_lost<T>(
+        &self,
+        losses: usize,
+        end: BoxFuture<'_, Result<T, Error>>,
+    ) -> Result<T, Error> {
         let watching = async {
             while self.losses() == losses {
                 tokio::time::sleep(WORKERS_INTERVAL).await;
@@ -155,12 +187,23 @@ impl Remote {
 
         let all = Vec::from_iter(self.state().results.keys().copied());
         self.check(all).boxed().await;
-        Err(if self.losses() == losses { error } else { Error::ResultsLost })
+        Err(if self.losses() == losses {
+            error
+        } else {
+            Error::ResultsLost
+        })
     }
 
     async fn check_absent_workers(&self) {
-        let Ok(status) = self.cluster.status().await else { return };
-        let alive: HashSet<PeerId> = status.members.iter().filter(|it| it.state == "alive").map(|it| it.peer).collect();
+        let Ok(status) = self.cluster.status().await else {
+            return;
+        };
+        let alive: HashSet<PeerId> = status
+            .members
+            .iter()
+            .filter(|it| it.state == "alive")
+            .map(|it| it.peer)
+            .collect();
 
         let mut doubtful = Vec::new();
         for (cid, result) in &self.state().results {
@@ -180,7 +223,11 @@ impl Remote {
         content.repo().blocks().transit().clear();
 
         let check_one = |cid: Cid| async move {
-            let is_lost = content.read_counted(cid, &PinProgress::default()).boxed().await.is_err();
+            let is_lost = content
+                .read_counted(cid, &PinProgress::default())
+                .boxed()
+                .await
+                .is_err();
             let mut state = self.state();
             if is_lost {
                 state.results.remove(&cid);
@@ -190,7 +237,9 @@ impl Remote {
                 result.worker = None;
             }
         };
-        stream::iter(results).for_each_concurrent(FETCHES, check_one).await;
+        stream::iter(results)
+            .for_each_concurrent(FETCHES, check_one)
+            .await;
     }
 
     /// Has the cluster copy the result of a stage, and keep it while the job runs. Returns a note if copies are lacking.
@@ -201,7 +250,8 @@ impl Remote {
         self.state().stage_leases.push(lease);
 
         let wanted = status.replicas.len().min(status.target as usize);
-        Ok((status.complete() < wanted).then(|| format!("its result had {} of {wanted} copies", status.complete())))
+        Ok((status.complete() < wanted)
+            .then(|| format!("its result had {} of {wanted} copies", status.complete())))
     }
 
     /// Gives up the results of tasks, once those of all their stages are copied.
@@ -212,7 +262,13 @@ impl Remote {
             state.task_leases.clear();
             std::mem::take(&mut state.fetched)
         };
-        self.jobs.content.repo().pins().hand_over(fetched).await.map_err(|error| Error::Content(error.into()))
+        self.jobs
+            .content
+            .repo()
+            .pins()
+            .hand_over(fetched)
+            .await
+            .map_err(|error| Error::Content(error.into()))
     }
 
     /// For a foreground job, which has no checkpoints; never returns.
@@ -223,7 +279,11 @@ impl Remote {
             let mut entries = Vec::new();
             for (cid, result) in &mut self.state().results {
                 if !std::mem::replace(&mut result.is_leased, true) {
-                    entries.push(DirEntry { name: cid.to_string().into(), cid: *cid, tsize: result.bytes });
+                    entries.push(DirEntry {
+                        name: cid.to_string().into(),
+                        cid: *cid,
+                        tsize: result.bytes,
+                    });
                 }
             }
             if entries.is_empty() {
@@ -231,13 +291,18 @@ impl Remote {
             }
 
             let leasing = async {
-                let (folder, hold) = self.jobs.write_held(store_paths(&self.jobs, entries).boxed()).await?;
+                let (folder, hold) = self
+                    .jobs
+                    .write_held(store_paths(&self.jobs, entries).boxed())
+                    .await?;
                 folders.push(hold);
                 Lease::new(&self.jobs, &self.owner, folder).await
             };
             match leasing.await {
                 Ok(lease) => self.state().task_leases.push(lease),
-                Err(error) => tracing::warn!(%error, "the results of a job's tasks stay on their workers only"),
+                Err(error) => {
+                    tracing::warn!(%error, "the results of a job's tasks stay on their workers only")
+                }
             }
         }
     }
@@ -247,13 +312,18 @@ impl Jobs {
     /// The same jobs for content that the cluster keeps: a folder that is listed as the user's own would keep this
     /// member's copies of its entries after their pin is removed.
     pub(super) fn for_cluster(&self) -> Jobs {
-        Jobs { content: self.content.for_purpose(Purpose::Job), ..self.clone() }
+        Jobs {
+            content: self.content.for_purpose(Purpose::Job),
+            ..self.clone()
+        }
     }
 
     /// Whether `bytes` are at most half of the free space, if need be after reclaiming.
     pub(super) async fn has_space_for(&self, bytes: u64) -> bool {
         let blocks = self.content.repo().blocks();
-        let Some(capacity) = blocks.capacity() else { return true };
+        let Some(capacity) = blocks.capacity() else {
+            return true;
+        };
 
         let needed = bytes.saturating_mul(2);
         if needed > blocks.free_bytes() && needed <= capacity {
@@ -267,7 +337,8 @@ impl Jobs {
     pub(super) async fn prepare_for_spread(&self, inputs: &[Cid]) -> bool {
         for input in inputs {
             if self.content.is_in_spread_pin(*input).boxed().await {
-                self.has_space_for(self.content.repo().blocks().capacity().unwrap_or(0) / 4).await;
+                self.has_space_for(self.content.repo().blocks().capacity().unwrap_or(0) / 4)
+                    .await;
                 return true;
             }
         }

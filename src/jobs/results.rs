@@ -67,7 +67,10 @@ pub async fn store_paths(jobs: &Jobs, entries: Vec<DirEntry>) -> Result<Cid, Con
     let mut root = Folder::new();
     for DirEntry { name, cid, tsize } in entries {
         let wrap = |item, name: &[u8]| Item::Merged(Folder::from([(name.to_vec(), item)]));
-        if let Item::Merged(path) = name.rsplit(|byte| *byte == b'/').fold(Item::Link(cid, tsize), wrap) {
+        if let Item::Merged(path) = name
+            .rsplit(|byte| *byte == b'/')
+            .fold(Item::Link(cid, tsize), wrap)
+        {
             apply(&mut root, path);
         }
     }
@@ -79,7 +82,9 @@ fn count(total: &mut usize, entries: Vec<DirEntry>, depth: usize) -> Result<Vec<
     *total += entries.len();
     if depth > MAX_DEPTH || *total > MAX_ENTRIES {
         let limits = format!("{MAX_ENTRIES} entries or {MAX_DEPTH} levels");
-        return Err(Error::Invalid(format!("the results have more than {limits} to merge; split the job")));
+        return Err(Error::Invalid(format!(
+            "the results have more than {limits} to merge; split the job"
+        )));
     }
     Ok(entries)
 }
@@ -93,7 +98,11 @@ fn changes<'a>(
     depth: usize,
 ) -> BoxFuture<'a, Result<Folder, Error>> {
     Box::pin(async move {
-        let entries = if depth > 0 { count(&mut counts.read, entries, depth)? } else { entries };
+        let entries = if depth > 0 {
+            count(&mut counts.read, entries, depth)?
+        } else {
+            entries
+        };
         let mut added = Folder::new();
         for DirEntry { name, cid, tsize } in entries {
             let item = match folder.get(&name) {
@@ -103,9 +112,12 @@ fn changes<'a>(
                     continue;
                 }
                 Some(Item::Link(other, _)) => {
-                    let (known, new) =
-                        (folder_entries(jobs, &name, *other).await?, folder_entries(jobs, &name, cid).await?);
-                    let mut merged = changes(jobs, &Folder::new(), known, counts, depth + 1).await?;
+                    let (known, new) = (
+                        folder_entries(jobs, &name, *other).await?,
+                        folder_entries(jobs, &name, cid).await?,
+                    );
+                    let mut merged =
+                        changes(jobs, &Folder::new(), known, counts, depth + 1).await?;
                     let inner = changes(jobs, &merged, new, counts, depth + 1).await?;
                     apply(&mut merged, inner);
                     Item::Merged(merged)

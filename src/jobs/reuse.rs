@@ -54,12 +54,17 @@ pub(crate) struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
 
 impl Key {
     fn of(kind: &str, params: &BTreeMap<String, String>, input: &Cid) -> Self {
-        let seen = params.iter().filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES, SHARED].contains(&name.as_str()));
+        let seen = params
+            .iter()
+            .filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES, SHARED].contains(&name.as_str()));
         Key(digest(&(kind, Vec::from_iter(seen), input)))
     }
 
     fn bucket(&self) -> String {
-        format!("{:04x}", u16::from_be_bytes([self.0[0], self.0[1]]) % BUCKETS)
+        format!(
+            "{:04x}",
+            u16::from_be_bytes([self.0[0], self.0[1]]) % BUCKETS
+        )
     }
 }
 
@@ -82,14 +87,22 @@ impl Table for Buckets {
 type Read<'a> = &'a dyn Fn(&str) -> Option<Vec<Cached>>;
 
 fn find(keys: &[Key], read: Read<'_>) -> Vec<Cached> {
-    keys.iter().filter_map(|key| read(&key.bucket())?.into_iter().find(|cached| cached.key == *key)).collect()
+    keys.iter()
+        .filter_map(|key| {
+            read(&key.bucket())?
+                .into_iter()
+                .find(|cached| cached.key == *key)
+        })
+        .collect()
 }
 
 /// The buckets that `new` results change.
 fn insert(new: Vec<Cached>, read: Read<'_>) -> BTreeMap<String, Vec<Cached>> {
     let mut changed = BTreeMap::<String, Vec<Cached>>::new();
     for cached in new {
-        let bucket = changed.entry(cached.key.bucket()).or_insert_with_key(|name| read(name).unwrap_or_default());
+        let bucket = changed
+            .entry(cached.key.bucket())
+            .or_insert_with_key(|name| read(name).unwrap_or_default());
         bucket.retain(|other| other.key != cached.key);
         bucket.insert(0, cached);
         bucket.truncate(WAYS);
@@ -104,29 +117,60 @@ fn read_local(kv: &dyn Kv, bucket: &str) -> Option<Vec<Cached>> {
 
 /// Answers [`Request::LookUp`].
 pub fn look_up(leader: &JobLeader, keys: &[Key]) -> Vec<Cached> {
-    find(&keys[..keys.len().min(MAX_KEYS)], &|bucket| leader.row::<Buckets>(bucket).ok()?)
+    find(&keys[..keys.len().min(MAX_KEYS)], &|bucket| {
+        leader.row::<Buckets>(bucket).ok()?
+    })
 }
 
 /// Answers [`Request::Remember`]. The caller names tasks only, so that it cannot forge a result.
 pub async fn remember(leader: &JobLeader, from: PeerId, tasks: &[TaskId]) -> Result<(), Error> {
     let cached = |id: &TaskId| {
-        let record = leader.task(id).ok().filter(|record| record.state == TaskState::Completed)?;
-        let (TaskSpec { kind, params, input, .. }, holders) = (&record.spec, vec![from, record.worker?]);
-        Some(Cached { key: Key::of(kind, params, input.as_ref()?), result: record.result, holders })
+        let record = leader
+            .task(id)
+            .ok()
+            .filter(|record| record.state == TaskState::Completed)?;
+        let (
+            TaskSpec {
+                kind,
+                params,
+                input,
+                ..
+            },
+            holders,
+        ) = (&record.spec, vec![from, record.worker?]);
+        Some(Cached {
+            key: Key::of(kind, params, input.as_ref()?),
+            result: record.result,
+            holders,
+        })
     };
     let new = tasks.iter().take(MAX_WRITES).filter_map(cached).collect();
     write_rows(leader, new).await
 }
 
 /// Answers [`Request::RememberJoined`] of the master `from`.
-pub async fn remember_joined(leader: &JobLeader, from: PeerId, results: Vec<Cached>) -> Result<(), Error> {
-    let new = results.into_iter().take(MAX_WRITES).map(|cached| Cached { holders: vec![from], ..cached }).collect();
+pub async fn remember_joined(
+    leader: &JobLeader,
+    from: PeerId,
+    results: Vec<Cached>,
+) -> Result<(), Error> {
+    let new = results
+        .into_iter()
+        .take(MAX_WRITES)
+        .map(|cached| Cached {
+            holders: vec![from],
+            ..cached
+        })
+        .collect();
     write_rows(leader, new).await
 }
 
 async fn write_rows(leader: &JobLeader, new: Vec<Cached>) -> Result<(), Error> {
     let changed = insert(new, &|bucket| leader.row::<Buckets>(bucket).ok()?);
-    let writes = changed.iter().map(|(name, bucket)| Buckets::write(name, Some(bucket))).collect();
+    let writes = changed
+        .iter()
+        .map(|(name, bucket)| Buckets::write(name, Some(bucket)))
+        .collect();
     Ok(leader.write(writes).await?)
 }
 
@@ -145,12 +189,30 @@ pub struct Reuse {
 }
 
 impl Reuse {
-    pub fn start(jobs: &Jobs, is_local: bool, kind: &str, params: &BTreeMap<String, String>) -> Self {
+    pub fn start(
+        jobs: &Jobs,
+        is_local: bool,
+        kind: &str,
+        params: &BTreeMap<String, String>,
+    ) -> Self {
         let (new, queue) = mpsc::channel(QUEUE);
-        let writer = jobs.tasks.spawn("results of a job", write(jobs.clone(), is_local, queue).boxed());
+        let writer = jobs.tasks.spawn(
+            "results of a job",
+            write(jobs.clone(), is_local, queue).boxed(),
+        );
         let (kind, params, fetches) = (kind.into(), params.clone(), Semaphore::new(FETCHES));
         let (found, misses) = Default::default();
-        Reuse { jobs: jobs.clone(), is_local, kind, params, found, fetches, misses, new, writer }
+        Reuse {
+            jobs: jobs.clone(),
+            is_local,
+            kind,
+            params,
+            found,
+            fetches,
+            misses,
+            new,
+            writer,
+        }
     }
 
     fn key(&self, input: &Cid) -> Key {
@@ -160,10 +222,14 @@ impl Reuse {
     /// Reads what the cache has for these inputs.
     pub async fn look_up(&self, inputs: &[Cid]) {
         for part in inputs.chunks(MAX_KEYS) {
-            let (keys, kv) =
-                (Vec::from_iter(part.iter().map(|input| self.key(input))), self.jobs.content.repo().soft().clone());
+            let (keys, kv) = (
+                Vec::from_iter(part.iter().map(|input| self.key(input))),
+                self.jobs.content.repo().soft().clone(),
+            );
             let found = match self.is_local {
-                true => spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket))).await.ok(),
+                true => spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket)))
+                    .await
+                    .ok(),
                 false => self.jobs.call(Request::LookUp(keys)).await.ok(),
             };
             let Some(found) = found else { return };
@@ -179,17 +245,32 @@ impl Reuse {
     /// The result for an input that was looked up, once the job holds all of it.
     pub async fn fetch(&self, input: &Cid, holds: &Holds<'_>) -> Option<Cached> {
         let cached = lock(&self.found).get(&self.key(input))?.clone();
-        let Some(result) = cached.result else { return Some(cached) };
-        let (_slot, content) = (self.fetches.acquire().await, self.jobs.content.without_syncs());
+        let Some(result) = cached.result else {
+            return Some(cached);
+        };
+        let (_slot, content) = (
+            self.fetches.acquire().await,
+            self.jobs.content.without_syncs(),
+        );
         if holds.fetch(&content.offline(), result).await.is_ok() {
             return Some(cached);
         }
         let own = content.repo().keypair().public().to_peer_id();
-        if cached.holders.iter().all(|peer| *peer == own) || self.misses.load(Ordering::Relaxed) >= MAX_MISSES {
+        if cached.holders.iter().all(|peer| *peer == own)
+            || self.misses.load(Ordering::Relaxed) >= MAX_MISSES
+        {
             return None;
         }
-        cached.holders.iter().filter(|peer| **peer != own).for_each(|peer| content.hint(&result, *peer));
-        if holds.fetch(&content.with_timeout(BLOCK_LIMIT), result).await.is_err() {
+        cached
+            .holders
+            .iter()
+            .filter(|peer| **peer != own)
+            .for_each(|peer| content.hint(&result, *peer));
+        if holds
+            .fetch(&content.with_timeout(BLOCK_LIMIT), result)
+            .await
+            .is_err()
+        {
             self.misses.fetch_add(1, Ordering::Relaxed);
             return None;
         }
@@ -199,7 +280,17 @@ impl Reuse {
 
     /// Caches a result. `task` is the task of the cluster that had just this input, if there was one.
     pub async fn remember(&self, task: Option<TaskId>, input: &Cid, result: Option<Cid>) {
-        let _ = self.new.send((task, Cached { key: self.key(input), result, holders: Vec::new() })).await;
+        let _ = self
+            .new
+            .send((
+                task,
+                Cached {
+                    key: self.key(input),
+                    result,
+                    holders: Vec::new(),
+                },
+            ))
+            .await;
     }
 
     /// Waits until the next job finds all results.
@@ -214,10 +305,17 @@ async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<Tas
     while queue.recv_many(&mut batch, MAX_WRITES).await > 0 {
         let _running = jobs.stages.token();
         let tasks = batch.iter().filter_map(|(task, _)| *task).collect();
-        let others = batch.drain(..).filter(|(task, _)| task.is_none()).map(|(_, cached)| cached).collect();
+        let others = batch
+            .drain(..)
+            .filter(|(task, _)| task.is_none())
+            .map(|(_, cached)| cached)
+            .collect();
         let error = match is_local {
             true => write_local(&jobs, others).await,
-            false => report(&jobs, tasks, others).await.err().map(|error| error.to_string()),
+            false => report(&jobs, tasks, others)
+                .await
+                .err()
+                .map(|error| error.to_string()),
         };
         if let Some(error) = error {
             tracing::warn!(error, "some results of a job cannot be reused");
@@ -238,7 +336,9 @@ async fn write_local(jobs: &Jobs, new: Vec<Cached>) -> Option<String> {
         for (name, bucket) in insert(new, &|bucket| read_local(&*kv, bucket)) {
             changes.put(Buckets::NAME, name, cbor::to_vec(&bucket));
         }
-        kv.commit(changes, Durability::Lazy).err().map(|error| error.to_string())
+        kv.commit(changes, Durability::Lazy)
+            .err()
+            .map(|error| error.to_string())
     };
     spawn_blocking(store).await.ok().flatten()
 }
@@ -261,9 +361,16 @@ mod tests {
     #[test]
     fn a_full_bucket_drops_its_oldest_result() {
         let key = |number: u8| Key(std::array::from_fn(|at| if at == 31 { number } else { 0 }));
-        let new = (0..=WAYS as u8).map(|number| Cached { key: key(number), result: None, holders: Vec::new() });
+        let new = (0..=WAYS as u8).map(|number| Cached {
+            key: key(number),
+            result: None,
+            holders: Vec::new(),
+        });
         let cache = insert(new.collect(), &|_| None);
         let found = find(&[key(0), key(1)], &|bucket| cache.get(bucket).cloned());
-        assert_eq!(Vec::from_iter(found.iter().map(|cached| cached.key)), [key(1)]);
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|cached| cached.key)),
+            [key(1)]
+        );
     }
 }

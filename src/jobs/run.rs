@@ -29,7 +29,8 @@ use crate::{
 
 /// How long the results of a caller that may not pin are kept from garbage collection.
 const UNPINNED_LIFETIME: Duration = Duration::from_secs(3600);
-const UNPINNED_NOTE: &str = "the results are kept for an hour and not pinned, because the token lacks the scope write";
+const UNPINNED_NOTE: &str =
+    "the results are kept for an hour and not pinned, because the token lacks the scope write";
 /// How often a stage runs while results of its tasks are lost before they are copied.
 const MAX_STAGE_RUNS: usize = 3;
 
@@ -57,7 +58,11 @@ pub struct Detached<'a> {
 
 impl Jobs {
     /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels its tasks.
-    pub async fn run(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
+    pub async fn run(
+        &self,
+        mut job: Job,
+        progress: &watch::Sender<Vec<JobStage>>,
+    ) -> Result<JobOutput, Error> {
         job.expand_programs()?;
         job.check()?;
 
@@ -67,38 +72,72 @@ impl Jobs {
             Err(ClusterError::NotMember) => None,
             membership => membership.map(|()| self.cluster.clone())?,
         };
-        let jobs = Jobs { cluster, ..self.clone() };
+        let jobs = Jobs {
+            cluster,
+            ..self.clone()
+        };
 
         let running = jobs.run_checked(job, progress).boxed();
-        self.stopping.run_until_cancelled(running).await.unwrap_or(Err(ClusterError::Stopped.into()))
+        self.stopping
+            .run_until_cancelled(running)
+            .await
+            .unwrap_or(Err(ClusterError::Stopped.into()))
     }
 
-    async fn run_checked(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
+    async fn run_checked(
+        &self,
+        mut job: Job,
+        progress: &watch::Sender<Vec<JobStage>>,
+    ) -> Result<JobOutput, Error> {
         let inputs = self.resolve_inputs(&mut job).await?;
-        let spread = self.prepare_for_spread(&inputs).await.then(|| self.for_cluster());
+        let spread = self
+            .prepare_for_spread(&inputs)
+            .await
+            .then(|| self.for_cluster());
         let _inputs = self.content.hold_all(&inputs).await?;
         self.check_push(&job).await?;
 
-        let is_leecher =
-            self.cluster.as_ref().is_some_and(|cluster| *cluster.watch_role().borrow() == Some(Role::Leecher));
+        let is_leecher = self
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| *cluster.watch_role().borrow() == Some(Role::Leecher));
         let may_pin = !job.is_unpinned && !is_leecher;
         let holds = Holds::new(None, Remote::new(self, false).filter(|_| may_pin));
         let author = self.content.repo().keypair().public().to_peer_id();
         let plans = self.plan(&job, author).await?;
-        let run = Run { jobs: self, spread, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
-        let leasing = holds.remote.as_ref().map(|remote| remote.lease_regularly().boxed());
+        let run = Run {
+            jobs: self,
+            spread,
+            job: &job,
+            plans: &plans,
+            author,
+            progress,
+            holds: &holds,
+            detached: None,
+        };
+        let leasing = holds
+            .remote
+            .as_ref()
+            .map(|remote| remote.lease_regularly().boxed());
         let ended = alongside(run.stages().boxed(), leasing).await;
-        let Some(last) = run.last_result() else { return ended };
+        let Some(last) = run.last_result() else {
+            return ended;
+        };
         if job.is_unpinned {
             return self.keep_unpinned(last, ended?).await;
         }
 
         let mut ended = match ended {
-            Ok(mut output) if output.failed.is_empty() => self.push(&job, last).await.map(|version| {
-                output.set_pushed(version);
-                output
+            Ok(mut output) if output.failed.is_empty() => {
+                self.push(&job, last).await.map(|version| {
+                    output.set_pushed(version);
+                    output
+                })
+            }
+            ended => ended.map_err(|error| Error::Stage {
+                before: Box::new(last),
+                error: Box::new(error),
             }),
-            ended => ended.map_err(|error| Error::Stage { before: Box::new(last), error: Box::new(error) }),
         };
 
         // Also after an error: the stages before may have taken hours. A version holds its files itself.
@@ -124,16 +163,38 @@ impl Jobs {
     async fn pin_in_cluster(&self, result: Cid, job: &str) -> Result<(), ClusterError> {
         let cluster = self.cluster()?;
         let entry = Entry::new(USER, result);
-        if cluster.entry(entry.id.clone()).await?.is_some_and(|pin| pin.expires_ms.is_none()) {
+        if cluster
+            .entry(entry.id.clone())
+            .await?
+            .is_some_and(|pin| pin.expires_ms.is_none())
+        {
             return Ok(());
         }
-        cluster.put_entries(vec![Entry { name: Some(format!("job result: {job}")), ..entry }], None).await
+        cluster
+            .put_entries(
+                vec![Entry {
+                    name: Some(format!("job result: {job}")),
+                    ..entry
+                }],
+                None,
+            )
+            .await
     }
 
     /// A pin that exists keeps its name.
     async fn pin_result(&self, result: Cid, job: &str) -> Result<(), ContentError> {
-        let name = self.content.repo().pins().get(&result)?.is_none().then(|| format!("job result: {job}"));
-        self.content.pin(&result, PinKind::Recursive, name).boxed().await.map(drop)
+        let name = self
+            .content
+            .repo()
+            .pins()
+            .get(&result)?
+            .is_none()
+            .then(|| format!("job result: {job}"));
+        self.content
+            .pin(&result, PinKind::Recursive, name)
+            .boxed()
+            .await
+            .map(drop)
     }
 
     async fn keep_unpinned(&self, results: Cid, mut output: JobOutput) -> Result<JobOutput, Error> {
@@ -156,17 +217,30 @@ impl Jobs {
         for plan in &mut plans {
             let handlers = self.handlers(&plan.kind, author).await?.unwrap_or_default();
             if plan.each && !handlers.is_empty() && !handlers.iter().any(|handler| handler.each) {
-                return Err(Error::Invalid(format!("--each needs a program, and the kind '{}' is none", plan.kind)));
+                return Err(Error::Invalid(format!(
+                    "--each needs a program, and the kind '{}' is none",
+                    plan.kind
+                )));
             }
-            plan.reuse.get_or_insert(!handlers.is_empty() && handlers.iter().all(|handler| handler.deterministic));
+            plan.reuse.get_or_insert(
+                !handlers.is_empty() && handlers.iter().all(|handler| handler.deterministic),
+            );
         }
         Ok(plans)
     }
 
     /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot tell.
-    pub(super) async fn handlers(&self, kind: &str, author: PeerId) -> Result<Option<Vec<HandlerInfo>>, Error> {
+    pub(super) async fn handlers(
+        &self,
+        kind: &str,
+        author: PeerId,
+    ) -> Result<Option<Vec<HandlerInfo>>, Error> {
         if self.cluster.is_none() {
-            let handler = self.runner.describe(kind).await.map_err(|error| Error::Invalid(error.to_string()))?;
+            let handler = self
+                .runner
+                .describe(kind)
+                .await
+                .map_err(|error| Error::Invalid(error.to_string()))?;
             return Ok(Some(vec![handler]));
         }
         match self.cluster()?.handlers(kind, author).boxed().await {
@@ -186,24 +260,32 @@ pub fn is_passing(error: &impl HasKind) -> bool {
 impl Run<'_> {
     /// Runs the stages. After a failed task, those that depend on its stage are left out.
     pub async fn stages(&self) -> Result<JobOutput, Error> {
-        self.progress.send_replace(self.plans.iter().map(JobStage::pending).collect());
+        self.progress
+            .send_replace(self.plans.iter().map(JobStage::pending).collect());
         let (mut output, mut running) = (JobOutput::default(), FuturesUnordered::new());
         loop {
             self.progress.send_modify(|stages| {
                 for (number, plan) in self.plans.iter().enumerate() {
-                    let is_ready = plan.after.iter().all(|before| stages[*before].state == JobState::Completed);
+                    let is_ready = plan
+                        .after
+                        .iter()
+                        .all(|before| stages[*before].state == JobState::Completed);
                     if is_ready && stages[number].state == JobState::Pending {
                         stages[number].state = JobState::Running;
                         running.push(self.stage(number).boxed());
                     }
                 }
             });
-            let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else { break };
+            let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else {
+                break;
+            };
             output.failed.extend(failed);
             output.notes.extend(notes);
         }
         if let Some(target) = self.job.push.as_ref().filter(|_| !output.failed.is_empty()) {
-            output.notes.push(format!("nothing was pushed to {target}, because tasks have failed"));
+            output.notes.push(format!(
+                "nothing was pushed to {target}, because tasks have failed"
+            ));
         }
 
         output.stages = self.progress.borrow().clone();
@@ -212,12 +294,19 @@ impl Run<'_> {
             output.tasks += stage.tasks;
             output.reused += stage.reused;
         }
-        output.cid = self.last_result().map(|cid| cid.to_string()).unwrap_or_default();
+        output.cid = self
+            .last_result()
+            .map(|cid| cid.to_string())
+            .unwrap_or_default();
         Ok(output)
     }
 
     fn last_result(&self) -> Option<Cid> {
-        self.progress.borrow().iter().rev().find_map(|stage| stage.cid.as_ref()?.parse().ok())
+        self.progress
+            .borrow()
+            .iter()
+            .rev()
+            .find_map(|stage| stage.cid.as_ref()?.parse().ok())
     }
 
     async fn stage(&self, number: usize) -> Result<Outcome, Error> {
@@ -226,7 +315,11 @@ impl Run<'_> {
             && let Some(Ok(cid)) = before.cid.as_deref().map(crate::base::cid::decode_text)
         {
             self.update(number, |stage| *stage = before);
-            return Ok(Outcome { cid, failed: Vec::new(), notes });
+            return Ok(Outcome {
+                cid,
+                failed: Vec::new(),
+                notes,
+            });
         }
 
         let mut runs = 1;
@@ -246,12 +339,19 @@ impl Run<'_> {
 
         let size = self.jobs.link("", outcome.cid).await?.0.tsize;
         self.update(number, |stage| {
-            stage.state = if outcome.failed.is_empty() { JobState::Completed } else { JobState::Failed };
-            (stage.cid, stage.seconds_left, stage.waiting) = (Some(outcome.cid.to_string()), None, None);
+            stage.state = if outcome.failed.is_empty() {
+                JobState::Completed
+            } else {
+                JobState::Failed
+            };
+            (stage.cid, stage.seconds_left, stage.waiting) =
+                (Some(outcome.cid.to_string()), None, None);
         });
         let stage = self.progress.borrow()[number].clone();
         self.journal(|journal| {
-            journal.results.insert(stage_key(number), (outcome.cid, size));
+            journal
+                .results
+                .insert(stage_key(number), (outcome.cid, size));
             if stage.state == JobState::Completed {
                 journal.complete(number, stage, outcome.notes.clone());
             }
@@ -260,17 +360,30 @@ impl Run<'_> {
     }
 
     /// Stores the merged results of a stage, and has the cluster copy them unless this node has them all.
-    pub async fn keep_stage(&self, number: usize, results: Results, notes: &mut Vec<String>) -> Result<Cid, Error> {
+    pub async fn keep_stage(
+        &self,
+        number: usize,
+        results: Results,
+        notes: &mut Vec<String>,
+    ) -> Result<Cid, Error> {
         let jobs = self.data();
         let (cid, hold) = jobs.write_held(results.store(jobs).boxed()).await?;
         self.holds.insert(cid, hold);
-        let Some(remote) = self.holds.active_remote() else { return Ok(cid) };
+        let Some(remote) = self.holds.active_remote() else {
+            return Ok(cid);
+        };
 
-        let waiting = format!("members copy its result; 'ipfs-kit cluster pin status {cid}' says how far");
+        let waiting =
+            format!("members copy its result; 'ipfs-kit cluster pin status {cid}' says how far");
         self.update(number, |stage| stage.waiting = Some(waiting));
         notes.extend(remote.copy(cid).boxed().await?);
 
-        let running = self.progress.borrow().iter().filter(|stage| stage.state == JobState::Running).count();
+        let running = self
+            .progress
+            .borrow()
+            .iter()
+            .filter(|stage| stage.state == JobState::Running)
+            .count();
         if running == 1 {
             remote.forget_tasks().await?;
         }
@@ -286,19 +399,28 @@ impl Run<'_> {
     pub async fn resolve(&self, source: &Source) -> Result<Cid, Error> {
         let path = match source {
             Source::Content(path) => path.clone(),
-            Source::Stage(number, below) => self.progress.borrow()[*number].cid.clone().unwrap_or_default() + below,
+            Source::Stage(number, below) => {
+                self.progress.borrow()[*number]
+                    .cid
+                    .clone()
+                    .unwrap_or_default()
+                    + below
+            }
         };
         self.jobs.resolve(&path).await
     }
 
     /// Changes what users see of a stage.
     pub fn update(&self, number: usize, change: impl FnOnce(&mut JobStage)) {
-        self.progress.send_modify(|stages| change(&mut stages[number]));
+        self.progress
+            .send_modify(|stages| change(&mut stages[number]));
     }
 
     /// Uses the journal, if the job is detached.
     pub fn journal<T>(&self, access: impl FnOnce(&mut Journal) -> T) -> Option<T> {
-        self.detached.as_ref().map(|detached| access(&mut lock(detached.journal)))
+        self.detached
+            .as_ref()
+            .map(|detached| access(&mut lock(detached.journal)))
     }
 
     pub fn is_local(&self) -> bool {

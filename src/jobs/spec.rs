@@ -124,11 +124,19 @@ pub(crate) struct StageSpec {
 
 impl StageSpec {
     fn kind(&self) -> &str {
-        if self.program.is_some() { SENT_KIND } else { &self.kind }
+        if self.program.is_some() {
+            SENT_KIND
+        } else {
+            &self.kind
+        }
     }
 
     fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(if self.program.is_some() { "program" } else { &self.kind })
+        self.name.as_deref().unwrap_or(if self.program.is_some() {
+            "program"
+        } else {
+            &self.kind
+        })
     }
 }
 
@@ -178,18 +186,35 @@ fn require(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
 impl Job {
     /// A job of one stage.
     pub fn new(kind: impl Into<String>, over: impl ToString) -> Self {
-        Job { kind: kind.into(), over: over.to_string(), ..Job::default() }
+        Job {
+            kind: kind.into(),
+            over: over.to_string(),
+            ..Job::default()
+        }
     }
 
     /// The texts that name content from outside the job.
     pub(crate) fn inputs(&mut self) -> Vec<&mut String> {
-        let own: Vec<String> = self.stages.iter().map(StageSpec::name).chain([INPUT]).map(str::to_owned).collect();
+        let own: Vec<String> = self
+            .stages
+            .iter()
+            .map(StageSpec::name)
+            .chain([INPUT])
+            .map(str::to_owned)
+            .collect();
         let mut inputs = vec![&mut self.over];
         inputs.extend(self.with.values_mut().chain(&mut self.program));
-        inputs.extend(self.then.iter_mut().chain(&mut self.reduce).filter(|step| is_program(step)));
+        inputs.extend(
+            self.then
+                .iter_mut()
+                .chain(&mut self.reduce)
+                .filter(|step| is_program(step)),
+        );
         for stage in &mut self.stages {
             let sources = stage.with.values_mut().chain(&mut stage.over);
-            inputs.extend(sources.filter(|source| !own.iter().any(|name| name == split_root(source).0)));
+            inputs.extend(
+                sources.filter(|source| !own.iter().any(|name| name == split_root(source).0)),
+            );
             inputs.extend(&mut stage.program);
         }
         inputs
@@ -197,14 +222,23 @@ impl Job {
 
     /// Rewrites a job with programs in `then` or `reduce` as one with `stages`, where a program can be a bare CID.
     pub(crate) fn expand_programs(&mut self) -> Result<(), Error> {
-        if !self.then.iter().chain(&self.reduce).any(|step| is_program(step)) {
+        if !self
+            .then
+            .iter()
+            .chain(&self.reduce)
+            .any(|step| is_program(step))
+        {
             return Ok(());
         }
 
         self.stages = self.all_stages().map_err(Error::Invalid)?;
         (self.kind, self.program, self.then, self.reduce) = Default::default();
         for (at, stage) in self.stages.iter_mut().enumerate().skip(1) {
-            stage.name = Some(if stage.reduce { format!("reduce-{}", at + 1) } else { format!("then-{}", at + 1) });
+            stage.name = Some(if stage.reduce {
+                format!("reduce-{}", at + 1)
+            } else {
+                format!("then-{}", at + 1)
+            });
             if is_program(&stage.kind) {
                 stage.program = Some(std::mem::take(&mut stage.kind));
             }
@@ -228,29 +262,56 @@ impl Job {
         let stages = self.all_stages().map_err(Error::Invalid)?;
         let named = |at: usize, why| match self.stages.is_empty() {
             true => Error::Invalid(why),
-            false => Error::Invalid(format!("stage {} ('{}'): {why}", at + 1, stages[at].name().escape_debug())),
+            false => Error::Invalid(format!(
+                "stage {} ('{}'): {why}",
+                at + 1,
+                stages[at].name().escape_debug()
+            )),
         };
-        (0..stages.len()).map(|at| self.plan_stage(&stages, at).map_err(|why| named(at, why))).collect()
+        (0..stages.len())
+            .map(|at| self.plan_stage(&stages, at).map_err(|why| named(at, why)))
+            .collect()
     }
 
     fn all_stages(&self) -> Result<Vec<StageSpec>, String> {
-        require(!self.over.is_empty(), "the job needs an input: name a folder or a list in 'over'")?;
-        let is_name = |name: &String| name.len() <= MAX_NAME_BYTES && !name.contains(char::is_control);
-        require(self.name.iter().all(is_name), format!("a job's name is a line of at most {MAX_NAME_BYTES} bytes"))?;
+        require(
+            !self.over.is_empty(),
+            "the job needs an input: name a folder or a list in 'over'",
+        )?;
+        let is_name =
+            |name: &String| name.len() <= MAX_NAME_BYTES && !name.contains(char::is_control);
+        require(
+            self.name.iter().all(is_name),
+            format!("a job's name is a line of at most {MAX_NAME_BYTES} bytes"),
+        )?;
         require(
             !self.refresh || self.reuse != Some(false),
             "--refresh replaces reused results, so it excludes --reuse=false",
         )?;
         let mut stages = self.stages.clone();
         if stages.is_empty() {
-            let of = |kind: &String| StageSpec { kind: kind.clone(), ..StageSpec::default() };
-            stages.push(StageSpec { program: self.program.clone(), ..of(&self.kind) });
+            let of = |kind: &String| StageSpec {
+                kind: kind.clone(),
+                ..StageSpec::default()
+            };
+            stages.push(StageSpec {
+                program: self.program.clone(),
+                ..of(&self.kind)
+            });
             stages.extend(self.then.iter().map(of));
-            stages.extend(self.reduce.iter().map(|kind| StageSpec { reduce: true, ..of(kind) }));
+            stages.extend(self.reduce.iter().map(|kind| StageSpec {
+                reduce: true,
+                ..of(kind)
+            }));
         } else {
-            let is_alone =
-                self.kind.is_empty() && self.then.is_empty() && self.program.is_none() && self.reduce.is_none();
-            require(is_alone, "a job with 'stages' has no 'kind', 'program', 'then' or 'reduce' of its own")?;
+            let is_alone = self.kind.is_empty()
+                && self.then.is_empty()
+                && self.program.is_none()
+                && self.reduce.is_none();
+            require(
+                is_alone,
+                "a job with 'stages' has no 'kind', 'program', 'then' or 'reduce' of its own",
+            )?;
         }
         stages[0].each |= self.each;
         if !self.glob.is_empty() {
@@ -260,61 +321,114 @@ impl Job {
     }
 
     fn plan_stage(&self, stages: &[StageSpec], at: usize) -> Result<Plan, String> {
-        let (stage, position) = (&stages[at], |name: &str| stages.iter().position(|stage| stage.name() == name));
-        require(stage.kind.is_empty() == stage.program.is_some(), "name either a 'kind' or a 'program'")?;
+        let (stage, position) = (&stages[at], |name: &str| {
+            stages.iter().position(|stage| stage.name() == name)
+        });
+        require(
+            stage.kind.is_empty() == stage.program.is_some(),
+            "name either a 'kind' or a 'program'",
+        )?;
         require(stage.kind != SENT_KIND, "name the program in 'program'")?;
         let is_kind = stage.kind.len() <= MAX_KIND_BYTES
-            && stage.kind.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
-        require(is_kind, format!("a kind is 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"))?;
+            && stage
+                .kind
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
+        require(
+            is_kind,
+            format!("a kind is 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"),
+        )?;
         let is_name = |name: &String| {
             (1..=MAX_STAGE_NAME_BYTES).contains(&name.len())
-                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+                && name
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
         };
         require(
             stage.name.iter().all(is_name),
             format!("a name is 1 to {MAX_STAGE_NAME_BYTES} letters, digits, - or _"),
         )?;
         let is_unique = position(stage.name()) == Some(at) && stage.name() != INPUT;
-        require(is_unique || self.stages.is_empty(), "its name is taken; give it another 'name'")?;
-        require(!stage.reduce || !stage.each && stage.chunk.is_none(), "'reduce' excludes 'each' and 'chunk'")?;
+        require(
+            is_unique || self.stages.is_empty(),
+            "its name is taken; give it another 'name'",
+        )?;
+        require(
+            !stage.reduce || !stage.each && stage.chunk.is_none(),
+            "'reduce' excludes 'each' and 'chunk'",
+        )?;
 
         let earlier = |name: &str| {
             let found = position(name).filter(|other| *other < at);
-            found.ok_or_else(|| format!("'{}' is not among the stages before it", name.escape_debug()))
+            found.ok_or_else(|| {
+                format!(
+                    "'{}' is not among the stages before it",
+                    name.escape_debug()
+                )
+            })
         };
         let source = |text: &str| match split_root(text) {
             (INPUT, below) => Ok(Source::Content(format!("{}{below}", self.over))),
-            (name, below) if position(name).is_some() => earlier(name).map(|other| Source::Stage(other, below.into())),
+            (name, below) if position(name).is_some() => {
+                earlier(name).map(|other| Source::Stage(other, below.into()))
+            }
             _ => Ok(Source::Content(text.into())),
         };
         let over = match (&stage.over, at.checked_sub(1)) {
             (None, Some(before)) => Source::Stage(before, String::new()),
             (over, _) => source(over.as_deref().unwrap_or(INPUT))?,
         };
-        let mut with: BTreeMap<_, _> =
-            self.with.iter().map(|(name, path)| (name.clone(), Source::Content(path.clone()))).collect();
+        let mut with: BTreeMap<_, _> = self
+            .with
+            .iter()
+            .map(|(name, path)| (name.clone(), Source::Content(path.clone())))
+            .collect();
         for (name, text) in &stage.with {
             with.insert(name.clone(), source(text)?);
         }
-        with.keys().try_for_each(|name| check_entry(name.as_bytes()).map_err(|error| format!("'with': {error}")))?;
-        let mut after = stage.after.iter().map(|name| earlier(name)).collect::<Result<Vec<_>, _>>()?;
-        after.extend(with.values().chain([&over]).filter_map(|source| match source {
-            Source::Stage(other, _) => Some(*other),
-            Source::Content(_) => None,
-        }));
+        with.keys().try_for_each(|name| {
+            check_entry(name.as_bytes()).map_err(|error| format!("'with': {error}"))
+        })?;
+        let mut after = stage
+            .after
+            .iter()
+            .map(|name| earlier(name))
+            .collect::<Result<Vec<_>, _>>()?;
+        after.extend(
+            with.values()
+                .chain([&over])
+                .filter_map(|source| match source {
+                    Source::Stage(other, _) => Some(*other),
+                    Source::Content(_) => None,
+                }),
+        );
 
         let mut params = self.params.clone();
         params.extend(stage.params.clone());
         if !stage.needs.is_empty() {
-            let needs: Vec<_> = params.remove(NEEDS).into_iter().chain(stage.needs.clone()).collect();
+            let needs: Vec<_> = params
+                .remove(NEEDS)
+                .into_iter()
+                .chain(stage.needs.clone())
+                .collect();
             params.insert(NEEDS.into(), needs.join(" "));
         }
         Needs::of(&params).map_err(|why| format!("its needs: {why}"))?;
         let retries = stage.retries.unwrap_or(self.retries);
-        require(retries <= MAX_RETRIES, format!("'retries' is at most {MAX_RETRIES}"))?;
-        let retry_delay = stage.retry_delay.as_deref().map_or(Some(RETRY_DELAY), read_duration);
+        require(
+            retries <= MAX_RETRIES,
+            format!("'retries' is at most {MAX_RETRIES}"),
+        )?;
+        let retry_delay = stage
+            .retry_delay
+            .as_deref()
+            .map_or(Some(RETRY_DELAY), read_duration);
         Ok(Plan {
-            name: if is_unique { stage.name().into() } else { format!("{}-{}", stage.name(), at + 1) },
+            name: if is_unique {
+                stage.name().into()
+            } else {
+                format!("{}-{}", stage.name(), at + 1)
+            },
             kind: stage.kind().into(),
             program: stage.program.clone(),
             over,
@@ -340,7 +454,10 @@ fn globs(patterns: &[String]) -> Result<GlobSet, globset::Error> {
     let mut set = GlobSetBuilder::new();
     for pattern in patterns {
         let whole = match pattern.contains('/') {
-            true => pattern.trim_start_matches("./").trim_start_matches('/').to_owned(),
+            true => pattern
+                .trim_start_matches("./")
+                .trim_start_matches('/')
+                .to_owned(),
             false => format!("**/{pattern}"),
         };
         set.add(GlobBuilder::new(&whole).literal_separator(true).build()?);

@@ -98,7 +98,8 @@ struct Stage<'a> {
 }
 
 pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
-    let (jobs, plan, mut shared, mut notes) = (run.jobs, &run.plans[number], Vec::new(), Vec::new());
+    let (jobs, plan, mut shared, mut notes) =
+        (run.jobs, &run.plans[number], Vec::new(), Vec::new());
     let (over, is_reused) = (run.resolve(&plan.over).await?, plan.reuse == Some(true));
     for (name, source) in &plan.with {
         let root = run.resolve(source).await?;
@@ -107,25 +108,45 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     }
     let losses = run.holds.losses();
     let mut input = Input::read(run, over, plan, &mut notes).boxed().await?;
-    let locality = Locality::arrange(jobs, &mut input, plan, is_reused).boxed().await;
+    let locality = Locality::arrange(jobs, &mut input, plan, is_reused)
+        .boxed()
+        .await;
     let chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
-    run.update(number, |now| (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len()));
+    run.update(number, |now| {
+        (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len())
+    });
 
     let mut params = plan.params.clone();
     if plan.each {
-        handlers::run_for_each_file(&mut params, &Vec::from_iter(plan.with.keys().map(String::as_str)));
+        handlers::run_for_each_file(
+            &mut params,
+            &Vec::from_iter(plan.with.keys().map(String::as_str)),
+        );
     }
     if let Some(program) = &plan.program {
-        run.send_program(&mut params, jobs.resolve(program).await?).boxed().await?;
+        run.send_program(&mut params, jobs.resolve(program).await?)
+            .boxed()
+            .await?;
     }
     run.share_entries(&mut params, plan).boxed().await;
-    let version = if is_reused { version(run, number, &mut notes).await? } else { None };
-    let joining = version.as_ref().and_then(|(_, slots)| Joining::new(run, plan, &input, *slots));
+    let version = if is_reused {
+        version(run, number, &mut notes).await?
+    } else {
+        None
+    };
+    let joining = version
+        .as_ref()
+        .and_then(|(_, slots)| Joining::new(run, plan, &input, *slots));
     let reuse = version.map(|(version, _)| {
         handlers::require_version(&mut params, &version);
         Reuse::start(jobs, run.is_local(), &plan.kind, &params)
     });
-    let taken = input.entries().iter().map(top_name).filter(|name| name.starts_with(b"result-")).collect();
+    let taken = input
+        .entries()
+        .iter()
+        .map(top_name)
+        .filter(|name| name.starts_with(b"result-"))
+        .collect();
     let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
     let stage = Stage {
         run,
@@ -146,7 +167,10 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
 
     let ending = async {
         let failed = stage.merge(ends, &mut results).boxed().await;
-        Ok::<_, Error>((run.keep_stage(number, results, &mut notes).boxed().await?, failed))
+        Ok::<_, Error>((
+            run.keep_stage(number, results, &mut notes).boxed().await?,
+            failed,
+        ))
     };
     let (cid, failed) = match run.holds.active_remote() {
         Some(remote) => remote.unless_lost(losses, ending.boxed()).await?,
@@ -157,23 +181,39 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     if let Some(reuse) = stage.reuse {
         reuse.finish().await;
     }
-    let notes = notes.iter().map(|note| format!("{}: {note}", plan.name)).collect();
+    let notes = notes
+        .iter()
+        .map(|note| format!("{}: {note}", plan.name))
+        .collect();
     Ok(Outcome { cid, failed, notes })
 }
 
 /// The version of the stage's handler whose results are reused, and its slots; waits for a worker that has one.
-async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<(String, u32)>, Error> {
+async fn version(
+    run: &Run<'_>,
+    number: usize,
+    notes: &mut Vec<String>,
+) -> Result<Option<(String, u32)>, Error> {
     let kind = &run.plans[number].kind;
     let handlers = loop {
         match run.jobs.handlers(kind, run.author).await? {
             Some(none) if none.is_empty() => tokio::time::sleep(ASK_VERSION).await,
             handlers => break handlers.unwrap_or_default(),
         }
-        run.update(number, |now| now.waiting = Some(format!("no member that runs tasks of kind '{kind}' answers")));
+        run.update(number, |now| {
+            now.waiting = Some(format!(
+                "no member that runs tasks of kind '{kind}' answers"
+            ))
+        });
     };
-    let version = handlers.iter().find_map(|handler| Some((handler.version.clone()?, handler.slots)));
+    let version = handlers
+        .iter()
+        .find_map(|handler| Some((handler.version.clone()?, handler.slots)));
     if version.is_none() {
-        notes.push("nothing is reused: its handler has no version, or members run an earlier release".into());
+        notes.push(
+            "nothing is reused: its handler has no version, or members run an earlier release"
+                .into(),
+        );
     } else if handlers.len() > 1 {
         notes.push("the workers have different versions of its handler; only the one with most slots was used".into());
     }
@@ -183,7 +223,8 @@ async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Resul
 impl Stage<'_> {
     async fn run_parts(&self, results: &mut Results) -> Result<Ends, Error> {
         // A stack, so that the parts of a failed chunk run next.
-        let (mut open, mut running, mut ends) = (self.parts().await?, FuturesUnordered::new(), Ends::new());
+        let (mut open, mut running, mut ends) =
+            (self.parts().await?, FuturesUnordered::new(), Ends::new());
         open.reverse();
         let (began, mut ran, mut failed) = (time::now(), 0u32, 0);
         // The parts of tasks that have ended, and how many parts have started and are not yet in `ends`.
@@ -196,13 +237,26 @@ impl Stage<'_> {
             let left = open.len() + started;
             self.run.update(self.number, |now| {
                 (now.tasks, now.ended, now.failed) = (ends.len() + left, ends.len(), failed);
-                (now.seconds_left, now.waiting) = ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
+                (now.seconds_left, now.waiting) =
+                    ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
             });
             let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
-            let at_once = self.run.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
+            let at_once = self
+                .run
+                .job
+                .parallel
+                .filter(|most| *most > 0)
+                .unwrap_or(default)
+                .min(MAX_AT_ONCE);
             let is_probing = ran as usize >= PROBES && failed == ends.len() && failed < HOPELESS;
-            let at_once = if is_probing { at_once.min(PROBES) } else { at_once };
-            let at_once = self.joining().map_or(at_once, |joining| at_once.min(joining.at_once(ends.len())));
+            let at_once = if is_probing {
+                at_once.min(PROBES)
+            } else {
+                at_once
+            };
+            let at_once = self
+                .joining()
+                .map_or(at_once, |joining| at_once.min(joining.at_once(ends.len())));
             while running.len() < at_once
                 && let Some(part) = open.pop()
             {
@@ -215,12 +269,33 @@ impl Stage<'_> {
                 let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
                 ended = next.transpose()?.unwrap_or_default();
             }
-            let Some((Part { chunk, range, input }, id, step)) = ended.pop() else { return Ok(ends) };
+            let Some((
+                Part {
+                    chunk,
+                    range,
+                    input,
+                },
+                id,
+                step,
+            )) = ended.pop()
+            else {
+                return Ok(ends);
+            };
             started -= 1;
-            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. } | Step::Alone));
+            ran += u32::from(!matches!(
+                step,
+                Step::Done {
+                    is_reused: true,
+                    ..
+                } | Step::Alone
+            ));
             let entries = match step {
                 Step::Alone => {
-                    open.push(Part { chunk, range, input });
+                    open.push(Part {
+                        chunk,
+                        range,
+                        input,
+                    });
                     continue;
                 }
                 Step::Split => {
@@ -244,7 +319,10 @@ impl Stage<'_> {
             };
             failed += usize::from(entries.is_err());
             ends.insert(range.start, (range, id, entries));
-            self.is_hopeless.store(failed >= HOPELESS && failed == ends.len(), Ordering::Relaxed);
+            self.is_hopeless.store(
+                failed >= HOPELESS && failed == ends.len(),
+                Ordering::Relaxed,
+            );
         }
     }
 
@@ -258,12 +336,20 @@ impl Stage<'_> {
         let mut inputs = Vec::new();
         if self.earlier_results().is_some() || self.joining.is_some() {
             let stored = stream::iter(self.chunks.clone()).map(|range| self.store_input(range));
-            inputs = stored.buffered(WRITES).map_ok(|task| task.input).try_collect().await?;
+            inputs = stored
+                .buffered(WRITES)
+                .map_ok(|task| task.input)
+                .try_collect()
+                .await?;
         }
         if let Some(reuse) = self.earlier_results() {
             reuse.look_up(&inputs).await;
         }
-        let part = |(chunk, range): (usize, _)| Part { chunk, range, input: inputs.get(chunk).copied() };
+        let part = |(chunk, range): (usize, _)| Part {
+            chunk,
+            range,
+            input: inputs.get(chunk).copied(),
+        };
         Ok(self.chunks.iter().cloned().enumerate().map(part).collect())
     }
 
@@ -272,13 +358,30 @@ impl Stage<'_> {
         let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
-        let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let largest = entries
+            .iter()
+            .max_by_key(|entry| entry.tsize)
+            .map(|entry| entry.cid);
         let near = self.locality.near(self.input, range.clone()).or(largest);
-        let bytes = entries.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
+        let bytes = entries
+            .iter()
+            .map(|entry| entry.tsize)
+            .fold(0, u64::saturating_add);
         entries.extend_from_slice(&self.shared);
-        let (input, first) = (store_paths(self.run.data(), entries).await?, self.name(range.start));
+        let (input, first) = (
+            store_paths(self.run.data(), entries).await?,
+            self.name(range.start),
+        );
         let hold = self.run.jobs.content.hold(input).await?;
-        Ok(Task { input, _hold: hold, near, bytes, range, first, retry: 0 })
+        Ok(Task {
+            input,
+            _hold: hold,
+            near,
+            bytes,
+            range,
+            first,
+            retry: 0,
+        })
     }
 
     fn name(&self, at: usize) -> String {
@@ -289,13 +392,22 @@ impl Stage<'_> {
     async fn step(&self, part: &Part) -> Result<(Option<TaskId>, Step), Error> {
         let (input, task) = match part.input {
             Some(input) => (input, None),
-            None => self.store_input(part.range.clone()).boxed().await.map(|task| (task.input, Some(task)))?,
+            None => self
+                .store_input(part.range.clone())
+                .boxed()
+                .await
+                .map(|task| (task.input, Some(task)))?,
         };
         let key = chunk_key(self.number, &input);
         if let Some(result) = self.run.holds.surviving_result(&key) {
             return Ok((None, self.done(part, key, result, true).boxed().await));
         }
-        match self.run.journal(|journal| (journal.results.get(&key).copied(), journal.split.contains(&key))) {
+        match self.run.journal(|journal| {
+            (
+                journal.results.get(&key).copied(),
+                journal.split.contains(&key),
+            )
+        }) {
             Some((Some((result, _)), _)) if !self.run.holds.is_lost(&result) => {
                 return Ok((None, self.done(part, key, Some(result), true).boxed().await));
             }
@@ -326,7 +438,9 @@ impl Stage<'_> {
                     self.done(part, key, result, false).boxed().await
                 }
                 Ended::Failed(error) if error.contains(handlers::OTHER_VERSION) => {
-                    return Err(Error::Invalid(format!("the handler was changed while the job ran: {error}")));
+                    return Err(Error::Invalid(format!(
+                        "the handler was changed while the job ran: {error}"
+                    )));
                 }
                 Ended::Failed(_) if is_divisible && !self.is_hopeless.load(Ordering::Relaxed) => {
                     self.run.journal(|journal| journal.split.insert(key));
@@ -347,7 +461,8 @@ impl Stage<'_> {
 
     fn mark(&self, task: Option<TaskId>, state: JobState) {
         if let Some(id) = task {
-            self.run.journal(|journal| journal.task(&id.to_string()).state = state);
+            self.run
+                .journal(|journal| journal.task(&id.to_string()).state = state);
         }
     }
 
@@ -359,18 +474,24 @@ impl Stage<'_> {
             let result = match result {
                 Some(result) => result,
                 None if self.run.detached.is_some() => {
-                    let (empty, hold) = jobs.write_held(store_paths(jobs, Vec::new()).boxed()).await?;
+                    let (empty, hold) = jobs
+                        .write_held(store_paths(jobs, Vec::new()).boxed())
+                        .await?;
                     self.run.holds.insert(empty, hold);
                     empty
                 }
                 None => return Ok(Vec::new()),
             };
             let (link, is_folder) = jobs.link("", result).await?;
-            self.run.journal(|journal| journal.results.insert(key, (result, link.tsize)));
+            self.run
+                .journal(|journal| journal.results.insert(key, (result, link.tsize)));
             if is_folder {
                 return jobs.content.directory_links(result).await;
             }
-            let file = vec![DirEntry { name: self.result_name(part), ..link }];
+            let file = vec![DirEntry {
+                name: self.result_name(part),
+                ..link
+            }];
             match file[0].name.contains(&b'/') {
                 true => {
                     let (folder, hold) = jobs.write_held(store_paths(jobs, file).boxed()).await?;
@@ -411,9 +532,15 @@ impl Stage<'_> {
                 Err(error) => error,
             };
             let entries = range.map(|at| self.name(at)).collect();
-            failed.push(FailedTask { id: id.map(|id| id.to_string()), error, entries });
+            failed.push(FailedTask {
+                id: id.map(|id| id.to_string()),
+                error,
+                entries,
+            });
         }
-        self.run.update(self.number, |now| (now.failed, now.merged) = (failed.len(), results.merged()));
+        self.run.update(self.number, |now| {
+            (now.failed, now.merged) = (failed.len(), results.merged())
+        });
         failed
     }
 
@@ -444,13 +571,25 @@ impl Stage<'_> {
                 "no task left any output; a program writes into output/, or with --each to standard output".into(),
             );
         } else if stage.empty > 0 {
-            notes.push(format!("{} of {} tasks left no output", stage.empty, stage.tasks));
+            notes.push(format!(
+                "{} of {} tasks left no output",
+                stage.empty, stage.tasks
+            ));
         }
         if self.is_hopeless.load(Ordering::Relaxed) {
-            notes.push("every task has failed, which points to the handler and not to single entries".into());
+            notes.push(
+                "every task has failed, which points to the handler and not to single entries"
+                    .into(),
+            );
         }
-        if self.run.is_local() && self.run.job.parallel != Some(0) && self.plan.params.contains_key(NEEDS) {
-            notes.push("this node is in no cluster, so it has run the tasks itself, whatever their needs".into());
+        if self.run.is_local()
+            && self.run.job.parallel != Some(0)
+            && self.plan.params.contains_key(NEEDS)
+        {
+            notes.push(
+                "this node is in no cluster, so it has run the tasks itself, whatever their needs"
+                    .into(),
+            );
         }
         notes
     }

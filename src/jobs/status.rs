@@ -21,7 +21,15 @@ pub(crate) enum JobState {
 }
 
 impl JobState {
-    pub const NAMES: &[&str] = &["pending", "running", "completed", "failed", "cancelled", "split", "retried"];
+    pub const NAMES: &[&str] = &[
+        "pending",
+        "running",
+        "completed",
+        "failed",
+        "cancelled",
+        "split",
+        "retried",
+    ];
     pub const OF_JOBS: &[&str] = Self::NAMES.split_at(JobState::Split as usize).0;
 
     pub fn name(self) -> &'static str {
@@ -60,7 +68,12 @@ pub struct JobOutput {
 
 impl JobOutput {
     pub(super) fn set_pushed(&mut self, version: Option<Version>) {
-        if let Some(Version { reference, warnings, .. }) = version {
+        if let Some(Version {
+            reference,
+            warnings,
+            ..
+        }) = version
+        {
             self.pushed = Some(reference);
             self.notes.extend(warnings);
         }
@@ -114,7 +127,11 @@ pub(crate) struct JobStage {
 
 impl JobStage {
     pub(super) fn pending(plan: &Plan) -> Self {
-        JobStage { name: plan.name.clone(), kind: plan.kind.clone(), ..JobStage::default() }
+        JobStage {
+            name: plan.name.clone(),
+            kind: plan.kind.clone(),
+            ..JobStage::default()
+        }
     }
 }
 
@@ -176,7 +193,10 @@ impl JobStatus {
 
     /// Ends the job with its running stages.
     pub(super) fn end(&mut self, state: JobState, mut stages: Vec<JobStage>, now_ms: u64) {
-        for stage in stages.iter_mut().filter(|stage| stage.state == JobState::Running) {
+        for stage in stages
+            .iter_mut()
+            .filter(|stage| stage.state == JobState::Running)
+        {
             (stage.state, stage.seconds_left, stage.waiting) = (state, None, None);
         }
         (self.state, self.ended_ms) = (state, Some(now_ms));

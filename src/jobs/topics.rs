@@ -39,16 +39,25 @@ struct Reply {
 /// Serves calls whenever this node is a master.
 pub async fn serve(cluster: Cluster, net: Net) {
     let mut roles = cluster.watch_role();
-    while roles.wait_for(|role| *role == Some(Role::Master)).await.is_ok() {
-        crate::base::alongside(roles.changed().map(drop), Some(accept(&cluster, &net).map(drop))).await;
+    while roles
+        .wait_for(|role| *role == Some(Role::Master))
+        .await
+        .is_ok()
+    {
+        crate::base::alongside(
+            roles.changed().map(drop),
+            Some(accept(&cluster, &net).map(drop)),
+        )
+        .await;
     }
 }
 
 async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
     let topic = &format!("ipfs-kit/{}/jobs", cluster.membership()?.cluster);
     let subscribed = net.gossip().subscribe(topic, MAX_CALLS).await;
-    let mut incoming =
-        subscribed.inspect_err(|error| tracing::warn!(topic, %error, "cannot subscribe to the topic")).ok()?;
+    let mut incoming = subscribed
+        .inspect_err(|error| tracing::warn!(topic, %error, "cannot subscribe to the topic"))
+        .ok()?;
     let (mut calls, mut authors) = (FuturesUnordered::new(), Vec::<PeerId>::new());
     loop {
         tokio::select! {
@@ -70,9 +79,19 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
 }
 
 async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) -> Option<()> {
-    let (author, call) = (message.author, cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES));
+    let (author, call) = (
+        message.author,
+        cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES),
+    );
     let call = match call {
-        Ok(call) if cluster.verify_member(author, &call.certificate).await.is_ok() => call,
+        Ok(call)
+            if cluster
+                .verify_member(author, &call.certificate)
+                .await
+                .is_ok() =>
+        {
+            call
+        }
         _ => {
             tracing::debug!(%author, "a call about jobs is malformed, or not from a member");
             message.reject();
@@ -89,11 +108,22 @@ async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) ->
             refusal("results cannot be cached over pubsub without their tasks")
         }
         // Without an answer the author calls again.
-        false => cluster.answer_jobs(&call.certificate, call.request).await.ok()?,
+        false => cluster
+            .answer_jobs(&call.certificate, call.request)
+            .await
+            .ok()?,
     };
     if response.len() > MAX_MESSAGE_BYTES {
         response = refusal("the answer is too large for a message; use a smaller limit");
     }
-    let reply = Reply { certificate: cluster.membership()?.certificate, id: call.id, salt: random::u64(), response };
-    net.gossip().publish(&format!("{topic}/{author}"), cbor::to_vec(&reply)).await.ok()
+    let reply = Reply {
+        certificate: cluster.membership()?.certificate,
+        id: call.id,
+        salt: random::u64(),
+        response,
+    };
+    net.gossip()
+        .publish(&format!("{topic}/{author}"), cbor::to_vec(&reply))
+        .await
+        .ok()
 }

@@ -52,18 +52,29 @@ struct Walk<'a> {
 }
 
 pub fn too_large() -> Error {
-    let limits = format!("{MAX_ENTRIES} entries, {MAX_DEPTH} levels or {} MiB of paths", MAX_PATH_BYTES >> 20);
+    let limits = format!(
+        "{MAX_ENTRIES} entries, {MAX_DEPTH} levels or {} MiB of paths",
+        MAX_PATH_BYTES >> 20
+    );
     Error::Invalid(format!("the input has more than {limits}; split the job"))
 }
 
 impl Tree {
     pub fn has_links(&self) -> bool {
-        self.nodes.values().any(|node| matches!(node, Node::Link(_)))
+        self.nodes
+            .values()
+            .any(|node| matches!(node, Node::Link(_)))
     }
 
     /// Lists the tree as `find -L` does.
     pub fn flatten(&self) -> Result<Paths, Error> {
-        let mut walk = Walk { tree: self, open: Vec::new(), entries: 0, path_bytes: 0, found: Paths::default() };
+        let mut walk = Walk {
+            tree: self,
+            open: Vec::new(),
+            entries: 0,
+            path_bytes: 0,
+            found: Paths::default(),
+        };
         walk.folder(b"", &Location::new())?;
 
         walk.found.files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -72,7 +83,10 @@ impl Tree {
 
     /// `None` if the item is no folder.
     fn entries(&self, location: &[&DirEntry]) -> Option<&[DirEntry]> {
-        match self.nodes.get(location.last().map_or(&self.root, |entry| &entry.cid))? {
+        match self
+            .nodes
+            .get(location.last().map_or(&self.root, |entry| &entry.cid))?
+        {
             Node::Folder(entries) => Some(entries),
             Node::Link(_) => None,
         }
@@ -88,12 +102,17 @@ impl<'a> Walk<'a> {
             let name = [prefix, &entry.name].concat();
             self.entries += 1;
             self.path_bytes += name.len();
-            if self.entries > MAX_ENTRIES || self.path_bytes > MAX_PATH_BYTES || self.open.len() > MAX_DEPTH {
+            if self.entries > MAX_ENTRIES
+                || self.path_bytes > MAX_PATH_BYTES
+                || self.open.len() > MAX_DEPTH
+            {
                 return Err(too_large());
             }
 
             let target = self.enter(location.clone(), entry, &mut 0);
-            let target = target.filter(|target| !self.open.contains(target)).unwrap_or_default();
+            let target = target
+                .filter(|target| !self.open.contains(target))
+                .unwrap_or_default();
             let Some(&&DirEntry { cid, tsize, .. }) = target.last() else {
                 self.found.broken.push(name);
                 continue;
@@ -113,7 +132,12 @@ impl<'a> Walk<'a> {
     }
 
     /// Where an entry of the folder at `location` leads.
-    fn enter(&mut self, mut location: Location<'a>, entry: &'a DirEntry, hops: &mut usize) -> Option<Location<'a>> {
+    fn enter(
+        &mut self,
+        mut location: Location<'a>,
+        entry: &'a DirEntry,
+        hops: &mut usize,
+    ) -> Option<Location<'a>> {
         let tree = self.tree;
         let Some(Node::Link(target)) = tree.nodes.get(&entry.cid) else {
             location.push(entry);
@@ -132,7 +156,9 @@ impl<'a> Walk<'a> {
                 b"" | b"." => {}
                 b".." => location.truncate(location.len().checked_sub(1)?),
                 _ => {
-                    let at = entries.binary_search_by(|entry| entry.name[..].cmp(name)).ok()?;
+                    let at = entries
+                        .binary_search_by(|entry| entry.name[..].cmp(name))
+                        .ok()?;
                     location = self.enter(location, &entries[at], hops)?;
                 }
             }

@@ -30,7 +30,9 @@ impl Job {
             };
         };
         let Some((collection, name)) = split(target) else {
-            return Err(Error::Invalid(format!("cannot push to {target:?}; write dataset:NAME or model:NAME")));
+            return Err(Error::Invalid(format!(
+                "cannot push to {target:?}; write dataset:NAME or model:NAME"
+            )));
         };
 
         let draft = Draft {
@@ -76,7 +78,11 @@ impl Jobs {
     }
 
     /// The version of `NAME[@VERSION][/PATH]`, and the path. Names have slashes too, so without `@` the longest counts.
-    async fn version<'a>(&self, collection: Collection, text: &'a str) -> Result<(Version, &'a str), Error> {
+    async fn version<'a>(
+        &self,
+        collection: Collection,
+        text: &'a str,
+    ) -> Result<(Version, &'a str), Error> {
         let mut ends = Vec::new();
         for (end, _) in text.match_indices('/').chain([(text.len(), "")]) {
             let is_name = check_name(&text[..end]).is_ok();
@@ -98,8 +104,13 @@ impl Jobs {
                 version => version?,
             };
             if version.stale {
-                let why = format!("{collection}:{reference} cannot be looked up without the cluster's leader");
-                return Err(Error::refused(Kind::Offline, format!("{why}; it was last known as {}", version.cid)));
+                let why = format!(
+                    "{collection}:{reference} cannot be looked up without the cluster's leader"
+                );
+                return Err(Error::refused(
+                    Kind::Offline,
+                    format!("{why}; it was last known as {}", version.cid),
+                ));
             }
             return Ok((version, path));
         }
@@ -107,7 +118,9 @@ impl Jobs {
 
     /// Fails before the work if this node could not push its result.
     pub(super) async fn check_push(&self, job: &Job) -> Result<(), Error> {
-        let Some((collection, draft)) = job.draft()? else { return Ok(()) };
+        let Some((collection, draft)) = job.draft()? else {
+            return Ok(());
+        };
         // The input stands in for the result.
         let root = self.resolve(&job.over).await?;
         Ok(self
@@ -121,20 +134,36 @@ impl Jobs {
 
     /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the same version.
     pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
-        let Some((collection, draft)) = job.draft()? else { return Ok(None) };
+        let Some((collection, draft)) = job.draft()? else {
+            return Ok(None);
+        };
         if self.content.node_stat(&result.into()).boxed().await?.links == 0 {
             let why = "no task left any output, so nothing was pushed; a program writes into output/, or with --each to \
                        standard output";
             return Err(Error::Invalid(why.into()));
         }
 
-        let pushed = self.registry.push(collection, result, &draft, true).boxed().await;
+        let pushed = self
+            .registry
+            .push(collection, result, &draft, true)
+            .boxed()
+            .await;
 
         pushed.map(Some).map_err(|error| {
             // A detached job waits for the members that keep its copies.
-            let kind = if matches!(error, RegistryError::TooFewCopies { .. }) { Kind::Busy } else { error.kind() };
-            let hint = format!("'ipfs-kit {collection} push {} {result}' tries it again", draft.name);
-            Error::refused(kind, format!("all tasks have completed, but the push has failed: {error}; {hint}"))
+            let kind = if matches!(error, RegistryError::TooFewCopies { .. }) {
+                Kind::Busy
+            } else {
+                error.kind()
+            };
+            let hint = format!(
+                "'ipfs-kit {collection} push {} {result}' tries it again",
+                draft.name
+            );
+            Error::refused(
+                kind,
+                format!("all tasks have completed, but the push has failed: {error}; {hint}"),
+            )
         })
     }
 }

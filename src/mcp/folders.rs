@@ -18,15 +18,23 @@ impl Folders {
             Ok(_) => Err(format!("{} is not a folder", path.display())),
             Err(error) => Err(format!("{}: {error}", path.display())),
         };
-        Ok(Folders { allowed: named.iter().map(canonical).collect::<Result<_, _>>()?, repo: repo.canonicalize().ok() })
+        Ok(Folders {
+            allowed: named.iter().map(canonical).collect::<Result<_, _>>()?,
+            repo: repo.canonicalize().ok(),
+        })
     }
 
     /// The file or folder at `path`, without links. One error for all refusals, so that it does not tell what exists.
     pub(super) fn resolve(&self, path: &str) -> Result<PathBuf, ToolError> {
         if self.allowed.is_empty() {
-            return Err(ToolError::Refused("local files need 'ipfs-kit mcp --allow-folder FOLDER'".into()));
+            return Err(ToolError::Refused(
+                "local files need 'ipfs-kit mcp --allow-folder FOLDER'".into(),
+            ));
         }
-        let mut candidates = self.allowed.iter().filter_map(|folder| folder.join(path).canonicalize().ok());
+        let mut candidates = self
+            .allowed
+            .iter()
+            .filter_map(|folder| folder.join(path).canonicalize().ok());
         candidates.find(|path| self.admits(path)).ok_or_else(|| {
             ToolError::Refused(format!(
                 "no such file or folder below {:?}; hidden names and folders with the node's repo are excluded",
@@ -36,9 +44,17 @@ impl Folders {
     }
 
     fn admits(&self, path: &Path) -> bool {
-        let is_visible = |rest: &Path| rest.iter().all(|name| !name.as_encoded_bytes().starts_with(b"."));
-        self.allowed.iter().any(|folder| path.strip_prefix(folder).is_ok_and(is_visible))
-            && !self.repo.as_ref().is_some_and(|repo| path.starts_with(repo) || repo.starts_with(path))
+        let is_visible = |rest: &Path| {
+            rest.iter()
+                .all(|name| !name.as_encoded_bytes().starts_with(b"."))
+        };
+        self.allowed
+            .iter()
+            .any(|folder| path.strip_prefix(folder).is_ok_and(is_visible))
+            && !self
+                .repo
+                .as_ref()
+                .is_some_and(|repo| path.starts_with(repo) || repo.starts_with(path))
             && (path.is_file() || path.is_dir())
     }
 }

@@ -31,7 +31,10 @@ pub(crate) fn handler(server: Server, guards: Guards) -> web::Handler {
 }
 
 async fn respond(server: Server, guards: Guards, request: Request) -> Response {
-    let trust = Trust { any_host: guards.requires_token, origins: &[] };
+    let trust = Trust {
+        any_host: guards.requires_token,
+        origins: &[],
+    };
     if guard::verdict(request.headers(), request.uri(), &trust).is_err() {
         return refusal(
             StatusCode::FORBIDDEN,
@@ -42,7 +45,10 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
         return refusal(StatusCode::NOT_FOUND, format!("MCP is served at {PATH}"));
     }
     let server = match authenticate(server.client, guards, request.headers()).await {
-        Ok(client) => Server { client, permissions: server.permissions },
+        Ok(client) => Server {
+            client,
+            permissions: server.permissions,
+        },
         Err((status, message)) => return refusal(status, message),
     };
     let config = StreamableHttpServerConfig::default()
@@ -59,19 +65,32 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
 }
 
 /// The client with the caller's credentials, if the node accepts them.
-async fn authenticate(client: Client, guards: Guards, headers: &HeaderMap) -> Result<Client, (StatusCode, String)> {
+async fn authenticate(
+    client: Client,
+    guards: Guards,
+    headers: &HeaderMap,
+) -> Result<Client, (StatusCode, String)> {
     let client = client.with_authorization(headers.get(header::AUTHORIZATION));
     match client.get_json::<Value>("/api/v1/session", &[]).await {
         Ok(session) if session["token"].is_string() || !guards.requires_token => Ok(client),
-        Err(error) if error.kind() != Kind::Denied => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
-        _ => Err((StatusCode::UNAUTHORIZED, "send a token of 'ipfs-kit auth create' as Authorization: Bearer".into())),
+        Err(error) if error.kind() != Kind::Denied => {
+            Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+        }
+        _ => Err((
+            StatusCode::UNAUTHORIZED,
+            "send a token of 'ipfs-kit auth create' as Authorization: Bearer".into(),
+        )),
     }
 }
 
 fn refusal(status: StatusCode, message: String) -> Response {
-    let mut response = Response::builder().status(status).header(header::CONTENT_TYPE, "text/plain; charset=utf-8");
+    let mut response = Response::builder()
+        .status(status)
+        .header(header::CONTENT_TYPE, "text/plain; charset=utf-8");
     if status == StatusCode::UNAUTHORIZED {
         response = response.header(header::WWW_AUTHENTICATE, "Bearer");
     }
-    response.body(Body::from(message)).expect("the headers are constant")
+    response
+        .body(Body::from(message))
+        .expect("the headers are constant")
 }

@@ -53,31 +53,58 @@ pub(super) fn normalize(text: &str) -> String {
 
 pub(super) async fn find(client: &Client, location: &str) -> Result<Found, ToolError> {
     let location = normalize(location);
-    let Some((kind, reference)) = location.split_once(':').filter(|(kind, _)| Collection::NAMES.contains(kind)) else {
-        return Ok(Found { stat: client.stat(&location).await?, warnings: Vec::new() });
+    let Some((kind, reference)) = location
+        .split_once(':')
+        .filter(|(kind, _)| Collection::NAMES.contains(kind))
+    else {
+        return Ok(Found {
+            stat: client.stat(&location).await?,
+            warnings: Vec::new(),
+        });
     };
 
     let (version, path) = version_and_path(client, kind, reference).await?;
     let stat = client.stat(&format!("{}{path}", version.cid)).await?;
-    Ok(Found { stat, warnings: version.warnings })
+    Ok(Found {
+        stat,
+        warnings: version.warnings,
+    })
 }
 
 /// Splits `NAME[@VERSION][/PATH]`. A name may have slashes too, so the longest one that exists is meant.
-async fn version_and_path<'a>(client: &Client, kind: &str, text: &'a str) -> Result<(Version, &'a str), ToolError> {
-    let ends = text.match_indices('/').map(|(end, _)| end).chain([text.len()]);
-    let ends: Vec<usize> = ends.take_while(|end| text[..*end].parse::<Reference>().is_ok()).collect();
+async fn version_and_path<'a>(
+    client: &Client,
+    kind: &str,
+    text: &'a str,
+) -> Result<(Version, &'a str), ToolError> {
+    let ends = text
+        .match_indices('/')
+        .map(|(end, _)| end)
+        .chain([text.len()]);
+    let ends: Vec<usize> = ends
+        .take_while(|end| text[..*end].parse::<Reference>().is_ok())
+        .collect();
 
     let mut missing = None;
     for end in ends.into_iter().rev() {
         let (reference, path) = text.split_at(end);
-        match client.get_json::<Version>("/api/v2/registry/version", &[("kind", kind), ("arg", reference)]).await {
+        match client
+            .get_json::<Version>(
+                "/api/v2/registry/version",
+                &[("kind", kind), ("arg", reference)],
+            )
+            .await
+        {
             Ok(version) => return Ok((version, path)),
             Err(error) if error.kind() == Kind::NotFound => missing = missing.or(Some(error)),
             Err(error) => return Err(error.into()),
         }
     }
 
-    let malformed =
-        || ToolError::Refused(format!("write {kind}:NAME, {kind}:NAME@VERSION or {kind}:NAME@VERSION/PATH"));
+    let malformed = || {
+        ToolError::Refused(format!(
+            "write {kind}:NAME, {kind}:NAME@VERSION or {kind}:NAME@VERSION/PATH"
+        ))
+    };
     Err(missing.map_or_else(malformed, ToolError::Node))
 }

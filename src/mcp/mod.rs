@@ -18,9 +18,9 @@ use futures::{
 use rmcp::{
     ErrorData, RoleServer, ServerHandler, ServiceExt,
     model::{
-        CallToolRequestParams, CallToolResponse, Implementation, ListResourceTemplatesResult, ListResourcesResult,
-        ListToolsResult, PaginatedRequestParams, ReadResourceRequestParams, ReadResourceResponse, ServerCapabilities,
-        ServerConfig,
+        CallToolRequestParams, CallToolResponse, Implementation, ListResourceTemplatesResult,
+        ListResourcesResult, ListToolsResult, PaginatedRequestParams, ReadResourceRequestParams,
+        ReadResourceResponse, ServerCapabilities, ServerConfig,
     },
     service::{RequestContext, ServerInitializeError},
     transport::async_rw::AsyncRwTransport,
@@ -68,8 +68,16 @@ pub(crate) struct Service {
 }
 
 impl From<Server> for Service {
-    fn from(Server { client, permissions }: Server) -> Service {
-        Service { find_daemon: Arc::new(move || future::ok(client.clone()).boxed()), permissions }
+    fn from(
+        Server {
+            client,
+            permissions,
+        }: Server,
+    ) -> Service {
+        Service {
+            find_daemon: Arc::new(move || future::ok(client.clone()).boxed()),
+            permissions,
+        }
     }
 }
 
@@ -81,8 +89,15 @@ impl Service {
     /// Serves until standard input ends.
     pub async fn serve_stdio(self) -> Result<(), String> {
         let transport = AsyncRwTransport::new_server(tokio::io::stdin(), tokio::io::stdout());
-        match self.serve(transport.with_max_line_length(MAX_MESSAGE_BYTES)).await {
-            Ok(running) => running.waiting().await.map(drop).map_err(|error| error.to_string()),
+        match self
+            .serve(transport.with_max_line_length(MAX_MESSAGE_BYTES))
+            .await
+        {
+            Ok(running) => running
+                .waiting()
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string()),
             Err(ServerInitializeError::ConnectionClosed(_)) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
@@ -91,9 +106,14 @@ impl Service {
 
 impl ServerHandler for Service {
     fn get_info(&self) -> ServerConfig {
-        ServerConfig::new(ServerCapabilities::builder().enable_resources().enable_tools().build())
-            .with_server_info(Implementation::new("ipfs-kit", env!("CARGO_PKG_VERSION")))
-            .with_instructions(INSTRUCTIONS)
+        ServerConfig::new(
+            ServerCapabilities::builder()
+                .enable_resources()
+                .enable_tools()
+                .build(),
+        )
+        .with_server_info(Implementation::new("ipfs-kit", env!("CARGO_PKG_VERSION")))
+        .with_instructions(INSTRUCTIONS)
     }
 
     async fn list_tools(
@@ -101,7 +121,9 @@ impl ServerHandler for Service {
         _: Option<PaginatedRequestParams>,
         _: RequestContext<RoleServer>,
     ) -> Result<ListToolsResult, ErrorData> {
-        Ok(ListToolsResult::with_all_items(tools::offered(&self.permissions)))
+        Ok(ListToolsResult::with_all_items(tools::offered(
+            &self.permissions,
+        )))
     }
 
     async fn call_tool(
@@ -111,7 +133,9 @@ impl ServerHandler for Service {
     ) -> Result<CallToolResponse, ErrorData> {
         let call = tools::call(self, &request.name, request.arguments.unwrap_or_default());
         let result = context.ct.run_until_cancelled(call).await;
-        Ok(result.ok_or_else(|| ErrorData::internal_error("the call was cancelled", None))??.into())
+        Ok(result
+            .ok_or_else(|| ErrorData::internal_error("the call was cancelled", None))??
+            .into())
     }
 
     async fn list_resources(
@@ -119,7 +143,11 @@ impl ServerHandler for Service {
         request: Option<PaginatedRequestParams>,
         _: RequestContext<RoleServer>,
     ) -> Result<ListResourcesResult, ErrorData> {
-        Ok(resources::list(&self.client().await?, request.and_then(|request| request.cursor)).await?)
+        Ok(resources::list(
+            &self.client().await?,
+            request.and_then(|request| request.cursor),
+        )
+        .await?)
     }
 
     async fn list_resource_templates(
@@ -135,6 +163,8 @@ impl ServerHandler for Service {
         request: ReadResourceRequestParams,
         _: RequestContext<RoleServer>,
     ) -> Result<ReadResourceResponse, ErrorData> {
-        Ok(resources::read(&self.client().await?, &request.uri).await?.into())
+        Ok(resources::read(&self.client().await?, &request.uri)
+            .await?
+            .into())
     }
 }

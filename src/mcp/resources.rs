@@ -4,8 +4,8 @@ use data_encoding::BASE64;
 use rmcp::{
     ErrorData,
     model::{
-        ListResourceTemplatesResult, ListResourcesResult, ReadResourceResult, Resource, ResourceContents,
-        ResourceTemplate,
+        ListResourceTemplatesResult, ListResourcesResult, ReadResourceResult, Resource,
+        ResourceContents, ResourceTemplate,
     },
 };
 
@@ -37,20 +37,38 @@ impl From<ToolError> for ErrorData {
 
 pub(super) fn templates() -> ListResourceTemplatesResult {
     ListResourceTemplatesResult::with_all_items(vec![
-        ResourceTemplate::new("ipfs://{+path}", "content").with_description("A file or folder: CID or CID/name"),
-        ResourceTemplate::new("ipns://{+path}", "named").with_description("The same below an IPNS name or a domain"),
-        ResourceTemplate::new("dataset://{+path}", "dataset").with_description("NAME@VERSION or NAME@VERSION/name"),
-        ResourceTemplate::new("model://{+path}", "model").with_description("NAME@VERSION or NAME@VERSION/name"),
+        ResourceTemplate::new("ipfs://{+path}", "content")
+            .with_description("A file or folder: CID or CID/name"),
+        ResourceTemplate::new("ipns://{+path}", "named")
+            .with_description("The same below an IPNS name or a domain"),
+        ResourceTemplate::new("dataset://{+path}", "dataset")
+            .with_description("NAME@VERSION or NAME@VERSION/name"),
+        ResourceTemplate::new("model://{+path}", "model")
+            .with_description("NAME@VERSION or NAME@VERSION/name"),
     ])
 }
 
-pub(super) async fn list(client: &Client, cursor: Option<String>) -> Result<ListResourcesResult, ToolError> {
-    let page = pins::of_node(client, None, &Paging { cursor, limit: None }).await?;
+pub(super) async fn list(
+    client: &Client,
+    cursor: Option<String>,
+) -> Result<ListResourcesResult, ToolError> {
+    let page = pins::of_node(
+        client,
+        None,
+        &Paging {
+            cursor,
+            limit: None,
+        },
+    )
+    .await?;
     let resources = page.items.iter().filter_map(|pin| {
         let cid = pin["cid"].as_str()?;
         Some(Resource::new(
             format!("ipfs://{cid}"),
-            pin["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(cid),
+            pin["name"]
+                .as_str()
+                .filter(|name| !name.is_empty())
+                .unwrap_or(cid),
         ))
     });
     let mut result = ListResourcesResult::with_all_items(resources.collect());
@@ -59,14 +77,16 @@ pub(super) async fn list(client: &Client, cursor: Option<String>) -> Result<List
 }
 
 pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResult, ToolError> {
-    let path = location::of_uri(uri)
-        .ok_or_else(|| ToolError::Refused("use an ipfs://, ipns://, dataset:// or model:// URI".into()))?;
+    let path = location::of_uri(uri).ok_or_else(|| {
+        ToolError::Refused("use an ipfs://, ipns://, dataset:// or model:// URI".into())
+    })?;
     let stat = location::find(client, &path).await?.stat;
 
     let contents = match stat.size {
         None => {
             let page = content::entries(client, stat.cid, &Paging::default()).await?;
-            ResourceContents::text(page.answer("entries").to_string(), uri).with_mime_type("application/json")
+            ResourceContents::text(page.answer("entries").to_string(), uri)
+                .with_mime_type("application/json")
         }
         Some(size) if size > MAX_BYTES => {
             return Err(ToolError::Refused(format!(
@@ -74,10 +94,18 @@ pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResul
             )));
         }
         Some(_) => {
-            let bytes = client.cat(&stat.cid, 0, Some(MAX_BYTES)).await?.bytes().await?;
-            let known = mime_guess::from_path(&path).first_raw().or(infer::get(&bytes).map(|found| found.mime_type()));
+            let bytes = client
+                .cat(&stat.cid, 0, Some(MAX_BYTES))
+                .await?
+                .bytes()
+                .await?;
+            let known = mime_guess::from_path(&path)
+                .first_raw()
+                .or(infer::get(&bytes).map(|found| found.mime_type()));
             match content::text(&bytes, false) {
-                Some(text) => ResourceContents::text(text, uri).with_mime_type(known.unwrap_or("text/plain")),
+                Some(text) => {
+                    ResourceContents::text(text, uri).with_mime_type(known.unwrap_or("text/plain"))
+                }
                 None => ResourceContents::blob(BASE64.encode(&bytes), uri)
                     .with_mime_type(known.unwrap_or("application/octet-stream")),
             }

@@ -73,9 +73,9 @@ impl From<StoreError> for MetadataError {
 impl HasKind for MetadataError {
     fn kind(&self) -> Kind {
         match self {
-            MetadataError::Invalid { .. } | MetadataError::Query { .. } | MetadataError::Protocol { .. } => {
-                Kind::Invalid
-            }
+            MetadataError::Invalid { .. }
+            | MetadataError::Query { .. }
+            | MetadataError::Protocol { .. } => Kind::Invalid,
             MetadataError::Refused { .. } => Kind::Denied,
             MetadataError::Full { .. } => Kind::Busy,
             MetadataError::Damaged { .. } => Kind::Corrupt,

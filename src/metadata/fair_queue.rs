@@ -24,7 +24,12 @@ impl<T> FairQueue<T> {
         if self.0.iter().map(|(_, queue)| queue.len()).sum::<usize>() <= MAX_MESSAGES {
             return None;
         }
-        let dropped = self.0.iter_mut().max_by_key(|(_, queue)| queue.len())?.1.pop_back();
+        let dropped = self
+            .0
+            .iter_mut()
+            .max_by_key(|(_, queue)| queue.len())?
+            .1
+            .pop_back();
         self.0.retain(|(_, queue)| !queue.is_empty());
         dropped
     }
@@ -46,7 +51,12 @@ mod tests {
     #[test]
     fn a_message_waits_for_one_of_a_flood() {
         let (mut queue, flood) = (FairQueue::new(), PeerId::random());
-        assert_eq!((0..1_000).filter_map(|_| queue.push(flood, "flood")).count(), 1_000 - MAX_MESSAGES);
+        assert_eq!(
+            (0..1_000)
+                .filter_map(|_| queue.push(flood, "flood"))
+                .count(),
+            1_000 - MAX_MESSAGES
+        );
         assert_eq!(queue.push(PeerId::random(), "other"), Some("flood"));
         assert_eq!([queue.pop(), queue.pop()], [Some("flood"), Some("other")]);
         assert_eq!(std::iter::from_fn(|| queue.pop()).count(), MAX_MESSAGES - 2);

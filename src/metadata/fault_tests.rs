@@ -15,7 +15,9 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
     for _ in 0..5 {
         nodes.push(Node::start("faults").await);
     }
-    let pairs: Vec<(usize, usize)> = (0..5).flat_map(|a| (a + 1..5).map(move |b| (a, b))).collect();
+    let pairs: Vec<(usize, usize)> = (0..5)
+        .flat_map(|a| (a + 1..5).map(move |b| (a, b)))
+        .collect();
     for (a, b) in &pairs {
         nodes[*a].connect(&nodes[*b]).await;
     }
@@ -25,22 +27,48 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         nodes[*b].net.peers().block(nodes[*a].net.local_peer());
     }
     // A record from a time when the clock was an hour ahead is replaced all the same.
-    let (key, ahead) = (nodes[0].metadata.inner.repo.keypair().clone(), time::unix_ms() + HOUR_MS);
-    let early = Entry::sign(&key, cid("0 of 0"), Stamp { ms: ahead, count: 0 }, Some(record("early", &[], 1))).unwrap();
-    nodes[0].metadata.with(move |store| store.insert(vec![early], &[], Durability::Immediate)).await.unwrap();
+    let (key, ahead) = (
+        nodes[0].metadata.inner.repo.keypair().clone(),
+        time::unix_ms() + HOUR_MS,
+    );
+    let early = Entry::sign(
+        &key,
+        cid("0 of 0"),
+        Stamp {
+            ms: ahead,
+            count: 0,
+        },
+        Some(record("early", &[], 1)),
+    )
+    .unwrap();
+    nodes[0]
+        .metadata
+        .with(move |store| store.insert(vec![early], &[], Durability::Immediate))
+        .await
+        .unwrap();
     for (n, node) in nodes.iter().enumerate() {
         for part in 0..10 {
             let named = |at: usize| {
                 let name = format!("{at} of {n}");
                 (cid(&name), Some(record(&name, &["split"], at as u64)))
             };
-            node.metadata.put((part * 10..part * 10 + 10).map(named).collect()).await.unwrap();
+            node.metadata
+                .put((part * 10..part * 10 + 10).map(named).collect())
+                .await
+                .unwrap();
         }
-        node.metadata.put(vec![(cid(&format!("7 of {n}")), None)]).await.unwrap();
+        node.metadata
+            .put(vec![(cid(&format!("7 of {n}")), None)])
+            .await
+            .unwrap();
     }
     let stopped = nodes.pop().unwrap().restart("faults").await;
     nodes.push(stopped);
-    assert_ne!(nodes[0].digest().await, nodes[4].digest().await, "the network is split");
+    assert_ne!(
+        nodes[0].digest().await,
+        nodes[4].digest().await,
+        "the network is split"
+    );
 
     let healed = time::now();
     for (a, b) in pairs.iter().filter(across) {
@@ -56,7 +84,10 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
     let totals = nodes[3].metadata.totals().await.unwrap();
     assert_eq!((totals.records, totals.removed), (5 * 99, 5));
     let found = nodes[4].metadata.get(cid("0 of 0")).await.unwrap();
-    assert_eq!(found[0].record.as_ref().unwrap().name.as_deref(), Some("0 of 0"));
+    assert_eq!(
+        found[0].record.as_ref().unwrap().name.as_deref(),
+        Some("0 of 0")
+    );
     for node in nodes {
         node.tasks.shutdown(LIMIT).await;
     }

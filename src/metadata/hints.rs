@@ -10,19 +10,31 @@ use super::{
 /// Most comparisons of a query that are examined; each may cost a look into the index.
 const MAX_EXAMINED: usize = 8;
 
-pub fn for_empty_result(store: &Store, condition: &Condition) -> Result<Vec<String>, MetadataError> {
+pub fn for_empty_result(
+    store: &Store,
+    condition: &Condition,
+) -> Result<Vec<String>, MetadataError> {
     let (mut hints, mut waiting, mut examined) = (Vec::new(), vec![condition], 0);
     while let Some(condition) = waiting.pop().filter(|_| examined < MAX_EXAMINED) {
         match condition {
             Condition::All(parts) | Condition::Any(parts) => waiting.extend(parts.iter().rev()),
             Condition::Not(_) => {}
-            Condition::Compare { field, operator, text, number } => {
+            Condition::Compare {
+                field,
+                operator,
+                text,
+                number,
+            } => {
                 examined += 1;
                 let hint = match field {
                     _ if *operator == Operator::Equal && text.starts_with(['<', '>', '~', '!']) => {
-                        Some(format!("'{text}' was taken as the value; the operators are = != ~ < <= > >="))
+                        Some(format!(
+                            "'{text}' was taken as the value; the operators are = != ~ < <= > >="
+                        ))
                     }
-                    Field::Property(name) => about_property(store, name, *operator, text, number.is_some())?,
+                    Field::Property(name) => {
+                        about_property(store, name, *operator, text, number.is_some())?
+                    }
                     _ => about_field(store, field, *operator, text)?,
                 };
                 hints.extend(hint.filter(|hint| !hints.contains(hint)));
@@ -32,13 +44,38 @@ pub fn for_empty_result(store: &Store, condition: &Condition) -> Result<Vec<Stri
     Ok(hints)
 }
 
-fn newest(store: &Store, field: &Field, operator: Operator, text: &str) -> Result<Option<Record>, MetadataError> {
-    let condition = Condition::Compare { field: field.clone(), operator, text: text.into(), number: None };
-    Ok(store.find(&Query { condition, order: Order::Newest, limit: 1 })?.entries.pop().and_then(|entry| entry.record))
+fn newest(
+    store: &Store,
+    field: &Field,
+    operator: Operator,
+    text: &str,
+) -> Result<Option<Record>, MetadataError> {
+    let condition = Condition::Compare {
+        field: field.clone(),
+        operator,
+        text: text.into(),
+        number: None,
+    };
+    Ok(store
+        .find(&Query {
+            condition,
+            order: Order::Newest,
+            limit: 1,
+        })?
+        .entries
+        .pop()
+        .and_then(|entry| entry.record))
 }
 
-fn about_field(store: &Store, field: &Field, operator: Operator, text: &str) -> Result<Option<String>, MetadataError> {
-    let is_sql = ["like", "in", "is", "contains", "between"].iter().any(|word| word.eq_ignore_ascii_case(text));
+fn about_field(
+    store: &Store,
+    field: &Field,
+    operator: Operator,
+    text: &str,
+) -> Result<Option<String>, MetadataError> {
+    let is_sql = ["like", "in", "is", "contains", "between"]
+        .iter()
+        .any(|word| word.eq_ignore_ascii_case(text));
     Ok(match (field, operator) {
         (Field::Time, _) => newest(store, &Field::Property("time".into()), Operator::Equal, "*")?
             .map(|_| format!("'time' is when a record was written; the property of that name is {PROPERTY}time")),
@@ -70,21 +107,36 @@ fn about_property(
     text: &str,
     is_number: bool,
 ) -> Result<Option<String>, MetadataError> {
-    let record = newest(store, &Field::Property(name.into()), Operator::Equal, "*")?.unwrap_or_default();
+    let record =
+        newest(store, &Field::Property(name.into()), Operator::Equal, "*")?.unwrap_or_default();
     let Some(sample) = query::properties(&record, name).next() else {
         return Ok(match Part::named(name).or_else(|| Part::aliased(name)) {
-            Some(Part::Locations | Part::DerivedFrom) => Some(format!("'{name}' cannot be searched")),
+            Some(Part::Locations | Part::DerivedFrom) => {
+                Some(format!("'{name}' cannot be searched"))
+            }
             // The query has searched that part too.
             Some(_) => None,
-            None => Some(match PARTS.iter().find(|(known, _)| strsim::osa_distance(known, name) == 1) {
-                Some((known, _)) => format!("no record has a property '{name}'; there is a field '{known}'"),
-                None => format!("no record has a property '{name}'"),
-            }),
+            None => Some(
+                match PARTS
+                    .iter()
+                    .find(|(known, _)| strsim::osa_distance(known, name) == 1)
+                {
+                    Some((known, _)) => {
+                        format!("no record has a property '{name}'; there is a field '{known}'")
+                    }
+                    None => format!("no record has a property '{name}'"),
+                },
+            ),
         });
     };
-    let (has_numbers, has_days) = (Number::of(sample).is_some(), query::day(&sample.to_string()).is_some());
+    let (has_numbers, has_days) = (
+        Number::of(sample).is_some(),
+        query::day(&sample.to_string()).is_some(),
+    );
     let why = match operator {
-        Operator::Equal if (has_numbers || has_days) && !is_number && text != sample.to_string() => {
+        Operator::Equal
+            if (has_numbers || has_days) && !is_number && text != sample.to_string() =>
+        {
             "= compares their spelling, and <= with >= their value"
         }
         Operator::Equal | Operator::Words => return Ok(None),

@@ -58,14 +58,28 @@ pub struct Segment {
 
 impl Default for Segment {
     fn default() -> Self {
-        let (oldest, live) = (Stamp { ms: u64::MAX, count: 0 }, vec![0; SLOTS as usize / 8]);
-        Segment { oldest, newest: Stamp::default(), live, entries: 0, dead: 0 }
+        let (oldest, live) = (
+            Stamp {
+                ms: u64::MAX,
+                count: 0,
+            },
+            vec![0; SLOTS as usize / 8],
+        );
+        Segment {
+            oldest,
+            newest: Stamp::default(),
+            live,
+            entries: 0,
+            dead: 0,
+        }
     }
 }
 
 impl Segment {
     fn is_live(&self, slot: u64) -> bool {
-        self.live.get(slot as usize / 8).is_some_and(|bits| bits & 1 << (slot % 8) != 0)
+        self.live
+            .get(slot as usize / 8)
+            .is_some_and(|bits| bits & 1 << (slot % 8) != 0)
     }
 
     fn flip(&mut self, slot: u64) {
@@ -82,7 +96,9 @@ pub struct Summary {
 }
 
 fn big_endian(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
+    bytes
+        .iter()
+        .fold(0, |value, byte| value << 8 | u64::from(*byte))
 }
 
 fn segment_key(segment: usize) -> [u8; 4] {
@@ -111,14 +127,24 @@ struct OpenSegment {
 impl OpenSegment {
     fn add(&mut self, number: u64, entry: &Entry, id: &[u8; 32]) {
         let (stamp, slot) = (entry.stamp, ((number % SLOTS) as u16).to_be_bytes());
-        let suffix = [&stamp.ms.to_be_bytes()[..], &stamp.count.to_be_bytes(), &slot].concat();
+        let suffix = [
+            &stamp.ms.to_be_bytes()[..],
+            &stamp.count.to_be_bytes(),
+            &slot,
+        ]
+        .concat();
         for term in terms(entry) {
             let rows = self.rows.entry(term[0]).or_default();
             rows.push((term.len() + SUFFIX_BYTES) as u8);
             rows.extend_from_slice(&term);
             rows.extend_from_slice(&suffix);
         }
-        for part in [&slot[..], &cid_hash(&entry.cid), &stamp.ms.to_be_bytes(), id] {
+        for part in [
+            &slot[..],
+            &cid_hash(&entry.cid),
+            &stamp.ms.to_be_bytes(),
+            id,
+        ] {
             self.summaries.extend_from_slice(part);
         }
         let segment = &mut self.segment;
@@ -137,7 +163,10 @@ impl OpenSegment {
             for (position, row) in sorted.iter().enumerate() {
                 block.push(row.len() as u8);
                 block.extend_from_slice(row);
-                if sorted.get(position + 1).is_none_or(|next| block.len() + next.len() >= BLOCK_BYTES) {
+                if sorted
+                    .get(position + 1)
+                    .is_none_or(|next| block.len() + next.len() >= BLOCK_BYTES)
+                {
                     batch.put(TERMS, [&key[..], row].concat(), std::mem::take(&mut block));
                 }
             }
@@ -161,7 +190,11 @@ impl CidKeys {
         self.sorted.retain(|key| is_live(key & NUMBER_MASK));
         let mut end = self.sorted.len();
         self.sorted.resize(end + self.recent.len(), 0);
-        for (smaller, key) in std::mem::take(&mut self.recent).into_iter().enumerate().rev() {
+        for (smaller, key) in std::mem::take(&mut self.recent)
+            .into_iter()
+            .enumerate()
+            .rev()
+        {
             let at = self.sorted[..end].partition_point(|other| *other < key);
             self.sorted.copy_within(at..end, at + smaller + 1);
             (self.sorted[at + smaller], end) = (key, at);
@@ -170,8 +203,11 @@ impl CidKeys {
 
     fn numbers(&self, bits: u64) -> impl Iterator<Item = u64> {
         let from = &self.sorted[self.sorted.partition_point(|key| *key < bits)..];
-        let keys = from.iter().take_while(move |key| **key <= bits | NUMBER_MASK);
-        keys.chain(self.recent.range(bits..=bits | NUMBER_MASK)).map(|key| key & NUMBER_MASK)
+        let keys = from
+            .iter()
+            .take_while(move |key| **key <= bits | NUMBER_MASK);
+        keys.chain(self.recent.range(bits..=bits | NUMBER_MASK))
+            .map(|key| key & NUMBER_MASK)
     }
 }
 
@@ -193,19 +229,28 @@ impl Index {
     pub fn load(kv: &dyn Kv) -> Result<Self, MetadataError> {
         if kv.get(META, VERSION_KEY)?.as_deref() != Some(&[VERSION]) {
             let mut batch = Batch::new();
-            [TERMS, SUMMARIES, SEGMENTS].iter().chain(&FORMER_TABLES).for_each(|table| batch.clear(table));
+            [TERMS, SUMMARIES, SEGMENTS]
+                .iter()
+                .chain(&FORMER_TABLES)
+                .for_each(|table| batch.clear(table));
             batch.put(META, VERSION_KEY, [VERSION]);
             kv.commit(batch, Durability::Lazy)?;
         }
         let mut index = Index::default();
         while let Some(bytes) = kv.get(SEGMENTS, &segment_key(index.sealed.len()))? {
-            index.sealed.push(cbor::from_slice(&bytes, SLOTS as usize + 256).map_err(damaged)?);
+            index
+                .sealed
+                .push(cbor::from_slice(&bytes, SLOTS as usize + 256).map_err(damaged)?);
         }
         index.next = index.sealed.len() as u64 * SLOTS;
         tables::each_entry(kv, index.next..NUMBER_MASK, &mut |number, entry| {
             let mut batch = Batch::new();
             index.add_at(number, &entry, &entry.id(), &mut batch);
-            if batch.is_empty() { Ok(()) } else { Ok(kv.commit(batch, Durability::Immediate)?) }
+            if batch.is_empty() {
+                Ok(())
+            } else {
+                Ok(kv.commit(batch, Durability::Immediate)?)
+            }
         })?;
         Ok(index)
     }
@@ -220,7 +265,8 @@ impl Index {
     }
 
     fn is_live(&self, number: u64) -> bool {
-        self.segment((number / SLOTS) as usize).is_live(number % SLOTS)
+        self.segment((number / SLOTS) as usize)
+            .is_live(number % SLOTS)
     }
 
     fn cid_bits(&self, hash: u64) -> u64 {
@@ -230,14 +276,19 @@ impl Index {
     /// Adds an entry; returns its number.
     pub fn add(&mut self, entry: &Entry, id: &[u8; 32], batch: &mut Batch) -> u64 {
         let full = self.open.rows.values().map(Vec::len).sum::<usize>() >= MAX_ROW_BYTES;
-        let number = if full { self.next.next_multiple_of(SLOTS) } else { self.next };
+        let number = if full {
+            self.next.next_multiple_of(SLOTS)
+        } else {
+            self.next
+        };
         self.add_at(number, entry, id, batch);
         number
     }
 
     fn add_at(&mut self, number: u64, entry: &Entry, id: &[u8; 32], batch: &mut Batch) {
         while (self.sealed.len() as u64) < number / SLOTS {
-            self.sealed.push(std::mem::take(&mut self.open).seal(self.sealed.len(), batch));
+            self.sealed
+                .push(std::mem::take(&mut self.open).seal(self.sealed.len(), batch));
             if let Some(mut by_cid) = self.by_cid.take() {
                 by_cid.merge(|number| self.is_live(number));
                 self.by_cid = Some(by_cid);
@@ -268,10 +319,21 @@ impl Index {
 
     /// Writes the segments anew whose entries are mostly replaced.
     pub fn compact(&mut self, kv: &dyn Kv) -> Result<(), MetadataError> {
-        for (at, segment) in self.sealed.iter_mut().enumerate().filter(|(_, s)| 2 * s.dead > s.entries) {
-            let (mut batch, mut fresh, first) = (Batch::new(), OpenSegment::default(), at as u64 * SLOTS);
+        for (at, segment) in self
+            .sealed
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, s)| 2 * s.dead > s.entries)
+        {
+            let (mut batch, mut fresh, first) =
+                (Batch::new(), OpenSegment::default(), at as u64 * SLOTS);
             let (from, to) = (segment_key(at), segment_key(at + 1));
-            for (key, _) in kv.scan(TERMS, Bound::Included(&from), Bound::Excluded(&to), usize::MAX)? {
+            for (key, _) in kv.scan(
+                TERMS,
+                Bound::Included(&from),
+                Bound::Excluded(&to),
+                usize::MAX,
+            )? {
                 batch.delete(TERMS, key);
             }
             tables::each_entry(kv, first..first + SLOTS, &mut |number, entry| {
@@ -290,13 +352,23 @@ impl Index {
         if self.by_cid.is_none() {
             let mut keys = tables::long_list();
             for at in 0..=self.sealed.len() {
-                self.summaries(kv, at, &mut |entry| keys.push(self.cid_bits(entry.cid_hash) | entry.number))?;
+                self.summaries(kv, at, &mut |entry| {
+                    keys.push(self.cid_bits(entry.cid_hash) | entry.number)
+                })?;
             }
             keys.sort_unstable();
-            self.by_cid = Some(CidKeys { sorted: keys, recent: BTreeSet::new() });
+            self.by_cid = Some(CidKeys {
+                sorted: keys,
+                recent: BTreeSet::new(),
+            });
         }
         let (bits, mut out) = (self.cid_bits(big_endian(&cid_hash(cid))), Vec::new());
-        for number in self.by_cid.iter().flat_map(|keys| keys.numbers(bits)).filter(|number| self.is_live(*number)) {
+        for number in self
+            .by_cid
+            .iter()
+            .flat_map(|keys| keys.numbers(bits))
+            .filter(|number| self.is_live(*number))
+        {
             let entry = tables::entry(kv, number)?.ok_or_else(|| damaged("an entry is missing"))?;
             if as_v1(&entry.cid) == as_v1(cid) {
                 out.push((number, entry));
@@ -306,42 +378,76 @@ impl Index {
     }
 
     /// Calls `each` for the entries of the segment `at`.
-    pub fn summaries(&self, kv: &dyn Kv, at: usize, each: &mut dyn FnMut(Summary)) -> Result<(), MetadataError> {
+    pub fn summaries(
+        &self,
+        kv: &dyn Kv,
+        at: usize,
+        each: &mut dyn FnMut(Summary),
+    ) -> Result<(), MetadataError> {
         let bytes = match at < self.sealed.len() {
-            true => &kv.get(SUMMARIES, &segment_key(at))?.ok_or_else(|| damaged("a part of the index is missing"))?,
+            true => &kv
+                .get(SUMMARIES, &segment_key(at))?
+                .ok_or_else(|| damaged("a part of the index is missing"))?,
             false => &self.open.summaries,
         };
         for summary in bytes.as_chunks::<SUMMARY_BYTES>().0 {
             let [slot, cid_hash, ms] = [0..2, 2..10, 10..18].map(|part| big_endian(&summary[part]));
             if self.segment(at).is_live(slot) {
                 let id = std::array::from_fn(|byte| summary[18 + byte]);
-                each(Summary { number: at as u64 * SLOTS + slot, ms, id, cid_hash });
+                each(Summary {
+                    number: at as u64 * SLOTS + slot,
+                    ms,
+                    id,
+                    cid_hash,
+                });
             }
         }
         Ok(())
     }
 
     /// Stamps and numbers of the entries in the segment `at` that have a term in a range of one kind; unsorted.
-    pub fn find(&self, kv: &dyn Kv, at: usize, terms: &Range<Vec<u8>>) -> Result<Vec<(Stamp, u64)>, MetadataError> {
+    pub fn find(
+        &self,
+        kv: &dyn Kv,
+        at: usize,
+        terms: &Range<Vec<u8>>,
+    ) -> Result<Vec<(Stamp, u64)>, MetadataError> {
         let mut out = Vec::new();
         let mut read = |block: &[u8]| {
             let within = rows(block).filter(|row| **row >= *terms.start && **row < *terms.end);
             for suffix in within.filter_map(<[u8]>::last_chunk::<SUFFIX_BYTES>) {
                 let [ms, count, slot] = [0..8, 8..12, 12..14].map(|part| big_endian(&suffix[part]));
                 if self.segment(at).is_live(slot) {
-                    out.push((Stamp { ms, count: count as u32 }, at as u64 * SLOTS + slot));
+                    out.push((
+                        Stamp {
+                            ms,
+                            count: count as u32,
+                        },
+                        at as u64 * SLOTS + slot,
+                    ));
                 }
             }
         };
         if at >= self.sealed.len() {
-            read(self.open.rows.get(&terms.start[0]).map_or(&[], Vec::as_slice));
+            read(
+                self.open
+                    .rows
+                    .get(&terms.start[0])
+                    .map_or(&[], Vec::as_slice),
+            );
             return Ok(out);
         }
-        let [mut from, to] = [&terms.start, &terms.end].map(|term| [&segment_key(at)[..], term].concat());
+        let [mut from, to] =
+            [&terms.start, &terms.end].map(|term| [&segment_key(at)[..], term].concat());
         // Most ranges lie within one block.
         let mut blocks = 1;
         while from < to {
-            let mut page = kv.scan(TERMS, Bound::Excluded(&from), Bound::Excluded(&segment_key(at + 1)), blocks)?;
+            let mut page = kv.scan(
+                TERMS,
+                Bound::Excluded(&from),
+                Bound::Excluded(&segment_key(at + 1)),
+                blocks,
+            )?;
             page.iter().for_each(|(_, block)| read(block));
             let Some((last, _)) = page.pop() else { break };
             (from, blocks) = (last, (2 * blocks).min(16));

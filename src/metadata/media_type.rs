@@ -7,14 +7,20 @@ pub const HEAD_BYTES: u64 = 4096;
 pub fn detect(name: Option<&str>, head: &[u8]) -> String {
     let by_name = name.and_then(|name| mime_guess::from_path(name).first_raw());
     // Documents of office programs, books and packages are ZIP archives: their names say more.
-    let by_content = infer::get(head).map(|found| found.mime_type()).filter(|found| *found != "application/zip");
+    let by_content = infer::get(head)
+        .map(|found| found.mime_type())
+        .filter(|found| *found != "application/zip");
     let text = || match std::str::from_utf8(head) {
         Err(e) if e.error_len().is_some() => "application/octet-stream",
         _ if head.contains(&0) => "application/octet-stream",
         _ => "text/plain",
     };
     let archive = || infer::get(head).map(|found| found.mime_type());
-    by_content.or(by_name).or_else(archive).unwrap_or_else(text).to_owned()
+    by_content
+        .or(by_name)
+        .or_else(archive)
+        .unwrap_or_else(text)
+        .to_owned()
 }
 
 #[cfg(test)]

@@ -71,7 +71,10 @@ struct Inner {
     /// Boxed, because the queue takes the memory for all its slots at the start.
     new: broadcast::Sender<Box<Entry>>,
     /// Requests for a comparison with other members; the space that the node takes part in locks the receiver.
-    requests: (mpsc::Sender<SyncReply>, tokio::sync::Mutex<mpsc::Receiver<SyncReply>>),
+    requests: (
+        mpsc::Sender<SyncReply>,
+        tokio::sync::Mutex<mpsc::Receiver<SyncReply>>,
+    ),
 }
 
 type Work = Box<dyn FnOnce() + Send>;
@@ -93,15 +96,35 @@ type SyncReply = oneshot::Sender<(usize, usize)>;
 impl Metadata {
     /// The metadata in `repo`.
     pub fn new(repo: Repo) -> Self {
-        let (store, opening, new) = (OnceLock::new(), Mutex::default(), broadcast::Sender::new(QUEUE));
+        let (store, opening, new) = (
+            OnceLock::new(),
+            Mutex::default(),
+            broadcast::Sender::new(QUEUE),
+        );
         let (request, asked) = mpsc::channel(1);
         let requests = (request, tokio::sync::Mutex::new(asked));
-        Metadata { inner: Arc::new(Inner { repo, store, opening, thread: OnceLock::new(), new, requests }) }
+        Metadata {
+            inner: Arc::new(Inner {
+                repo,
+                store,
+                opening,
+                thread: OnceLock::new(),
+                new,
+                requests,
+            }),
+        }
     }
 
     /// False until the first use in this repo. Asking does not open the store.
     pub(crate) fn exists(&self) -> bool {
-        self.inner.store.get().is_some() || self.inner.repo.dir().join(FILE).with_extension("redb").exists()
+        self.inner.store.get().is_some()
+            || self
+                .inner
+                .repo
+                .dir()
+                .join(FILE)
+                .with_extension("redb")
+                .exists()
     }
 
     /// Runs `work` on the store, on a thread that may block.
@@ -110,7 +133,9 @@ impl Metadata {
         work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
     ) -> Result<T, MetadataError> {
         let inner = self.inner.clone();
-        heavy::blocking(move || work(inner.store()?)).await.map_err(|_| MetadataError::Stopped)?
+        heavy::blocking(move || work(inner.store()?))
+            .await
+            .map_err(|_| MetadataError::Stopped)?
     }
 
     /// As [`Metadata::with`], always on the same thread: the allocator keeps the memory of bulk work once for each thread
@@ -127,9 +152,15 @@ impl Metadata {
                     let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
                 }
             };
-            std::thread::Builder::new().name("metadata".into()).spawn(working).ok().map(|_| queue)
+            std::thread::Builder::new()
+                .name("metadata".into())
+                .spawn(working)
+                .ok()
+                .map(|_| queue)
         });
-        let Some(queue) = queue else { return self.with(work).await };
+        let Some(queue) = queue else {
+            return self.with(work).await;
+        };
         let (inner, (reply, done)) = (self.inner.clone(), oneshot::channel());
         let work = Box::new(move || {
             let result = inner.store().and_then(work);
@@ -145,11 +176,18 @@ impl Metadata {
     ///
     /// # Errors
     /// [`MetadataError::Invalid`] for a record beyond the limits, and then none is stored; errors of the disk.
-    pub async fn put(&self, records: Vec<(Cid, Option<Record>)>) -> Result<Vec<Entry>, MetadataError> {
+    pub async fn put(
+        &self,
+        records: Vec<(Cid, Option<Record>)>,
+    ) -> Result<Vec<Entry>, MetadataError> {
         self.put_at(records, time::unix_ms()).await
     }
 
-    async fn put_at(&self, mut records: Vec<(Cid, Option<Record>)>, now_ms: u64) -> Result<Vec<Entry>, MetadataError> {
+    async fn put_at(
+        &self,
+        mut records: Vec<(Cid, Option<Record>)>,
+        now_ms: u64,
+    ) -> Result<Vec<Entry>, MetadataError> {
         let key = self.inner.repo.keypair().clone();
         let entries = self.with(move |store| {
             let me = key.public().to_peer_id();
@@ -187,14 +225,18 @@ impl Metadata {
 
     /// Likely reasons why no record matches a query, a sentence each.
     pub(crate) async fn hints(&self, query: Query) -> Result<Vec<String>, MetadataError> {
-        self.with(move |store| hints::for_empty_result(store, &query.condition)).await
+        self.with(move |store| hints::for_empty_result(store, &query.condition))
+            .await
     }
 
     /// The records after `after`, in the order in which they were stored, and what to ask for next unless these are the last.
     ///
     /// # Errors
     /// Errors of the disk.
-    pub async fn page(&self, after: Option<Vec<u8>>) -> Result<(Vec<Entry>, Option<Vec<u8>>), MetadataError> {
+    pub async fn page(
+        &self,
+        after: Option<Vec<u8>>,
+    ) -> Result<(Vec<Entry>, Option<Vec<u8>>), MetadataError> {
         self.with(move |store| store.page(after)).await
     }
 
@@ -208,7 +250,10 @@ impl Metadata {
             return Err(MetadataError::Alone);
         }
         let (reply, done) = oneshot::channel();
-        requests.send(reply).await.map_err(|_| MetadataError::Stopped)?;
+        requests
+            .send(reply)
+            .await
+            .map_err(|_| MetadataError::Stopped)?;
         done.await.map_err(|_| MetadataError::Stopped)
     }
 
@@ -229,7 +274,10 @@ pub(crate) fn fuzz(data: &[u8]) {
     {
         query.scan();
     }
-    for entry in wire::Message::decode(data).iter().flat_map(|message| &message.entries) {
+    for entry in wire::Message::decode(data)
+        .iter()
+        .flat_map(|message| &message.entries)
+    {
         let _ = (entry.verify(), query::scan::terms(entry));
     }
     if let Some(found) = sketch::Sketch::from_bytes(data) {

@@ -51,7 +51,10 @@ const ALIASES: [(&str, Part); 10] = [
 ];
 
 fn find(names: &[(&str, Part)], name: &str) -> Option<Part> {
-    names.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, part)| *part)
+    names
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .map(|(_, part)| *part)
 }
 
 impl Part {

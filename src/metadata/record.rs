@@ -47,7 +47,10 @@ pub struct Record {
 
 /// The value of a property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "a property is a text, a whole number, true or false; write a decimal as a text")]
+#[serde(
+    untagged,
+    expecting = "a property is a text, a whole number, true or false; write a decimal as a text"
+)]
 pub enum Property {
     /// True or false.
     Flag(bool),
@@ -65,18 +68,24 @@ pub(super) fn as_v1(cid: &Cid) -> Cid {
 impl Record {
     /// The texts whose words are searched.
     pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
-        [&self.name, &self.title, &self.description, &self.creator].into_iter().flatten().chain(&self.tags)
+        [&self.name, &self.title, &self.description, &self.creator]
+            .into_iter()
+            .flatten()
+            .chain(&self.tags)
     }
 
     /// Checks the limits before the record is signed; author, CID and stamp may still make it too large.
     pub(crate) fn check(&self) -> Result<(), MetadataError> {
-        self.check_with(cbor::to_vec(self).len()).map_err(|reason| MetadataError::Invalid { reason })
+        self.check_with(cbor::to_vec(self).len())
+            .map_err(|reason| MetadataError::Invalid { reason })
     }
 
     /// Checks the limits of a record whose encoding has so many `bytes`.
     fn check_with(&self, bytes: usize) -> Result<(), String> {
         if bytes > MAX_ENTRY_BYTES {
-            return Err(format!("it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"));
+            return Err(format!(
+                "it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"
+            ));
         }
         let counts = [
             ("tags", self.tags.len()),
@@ -85,11 +94,19 @@ impl Record {
             ("properties", self.properties.len()),
         ];
         if let Some((what, count)) = counts.into_iter().find(|(_, count)| *count > MAX_ITEMS) {
-            return Err(format!("it has {count} {what}, at most {MAX_ITEMS} are allowed"));
+            return Err(format!(
+                "it has {count} {what}, at most {MAX_ITEMS} are allowed"
+            ));
         }
         let names = self.tags.iter().chain(self.properties.keys());
-        if let Some(name) = names.into_iter().find(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
-            return Err(format!("tags and names of properties have 1 to {MAX_NAME_BYTES} bytes, not {}", name.len()));
+        if let Some(name) = names
+            .into_iter()
+            .find(|name| name.is_empty() || name.len() > MAX_NAME_BYTES)
+        {
+            return Err(format!(
+                "tags and names of properties have 1 to {MAX_NAME_BYTES} bytes, not {}",
+                name.len()
+            ));
         }
         Ok(())
     }
@@ -100,7 +117,9 @@ pub(super) const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 
 /// When an author wrote a record: the author's clock, or one after its newest stamp if that is ahead. So a later
 /// record of an author about a CID has a greater stamp, even if its clock goes back.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Stamp {
     /// Milliseconds since 1970.
@@ -113,9 +132,15 @@ impl Stamp {
     /// The stamp after this one, at the time `now_ms`.
     pub fn next(self, now_ms: u64) -> Stamp {
         match self.count.checked_add(1) {
-            _ if now_ms > self.ms => Stamp { ms: now_ms, count: 0 },
+            _ if now_ms > self.ms => Stamp {
+                ms: now_ms,
+                count: 0,
+            },
             Some(count) => Stamp { count, ..self },
-            None => Stamp { ms: self.ms.saturating_add(1), count: 0 },
+            None => Stamp {
+                ms: self.ms.saturating_add(1),
+                count: 0,
+            },
         }
     }
 }
@@ -142,22 +167,37 @@ pub struct Entry {
 
 impl Entry {
     /// Signs a record with the author's key.
-    pub fn sign(author: &Keypair, cid: Cid, stamp: Stamp, record: Option<Record>) -> Result<Self, MetadataError> {
+    pub fn sign(
+        author: &Keypair,
+        cid: Cid,
+        stamp: Stamp,
+        record: Option<Record>,
+    ) -> Result<Self, MetadataError> {
         Ok(signature::sign(author, [((cid, record), stamp)])?.remove(0))
     }
 
     /// [`Entry::message`], if the entry is within the limits.
     pub(super) fn checked_message(&self) -> Result<Vec<u8>, MetadataError> {
         let message = self.message();
-        let checked = self.record.as_ref().map_or(Ok(()), |record| record.check_with(message.len()));
-        checked.map_err(|why| MetadataError::Invalid { reason: format!("{why}; it is about {}", self.cid) })?;
+        let checked = self
+            .record
+            .as_ref()
+            .map_or(Ok(()), |record| record.check_with(message.len()));
+        checked.map_err(|why| MetadataError::Invalid {
+            reason: format!("{why}; it is about {}", self.cid),
+        })?;
         Ok(message)
     }
 
     /// The bytes that are signed or hashed.
     pub(super) fn message(&self) -> Vec<u8> {
         let mut message = TAG.to_vec();
-        message.extend(cbor::to_vec(&(&self.author, &self.cid, self.stamp, &self.record)));
+        message.extend(cbor::to_vec(&(
+            &self.author,
+            &self.cid,
+            self.stamp,
+            &self.record,
+        )));
         message
     }
 
@@ -178,7 +218,13 @@ pub(super) mod tests {
 
     pub fn cid(text: &str) -> Cid {
         use crate::base::{Block, Codec, Hash};
-        *Block::new(Codec::Raw, Hash::Sha2_256, bytes::Bytes::copy_from_slice(text.as_bytes())).unwrap().cid()
+        *Block::new(
+            Codec::Raw,
+            Hash::Sha2_256,
+            bytes::Bytes::copy_from_slice(text.as_bytes()),
+        )
+        .unwrap()
+        .cid()
     }
 
     #[test]
@@ -187,13 +233,20 @@ pub(super) mod tests {
         let record = Record {
             name: Some("a.pdf".into()),
             tags: ["one".to_owned()].into(),
-            properties: [("pages".to_owned(), Property::Number(7)), ("draft".to_owned(), Property::Flag(true))].into(),
+            properties: [
+                ("pages".to_owned(), Property::Number(7)),
+                ("draft".to_owned(), Property::Flag(true)),
+            ]
+            .into(),
             derived_from: vec![cid("source")],
             ..Record::default()
         };
         let entry = Entry::sign(&key, cid("a"), Stamp { ms: 5, count: 0 }, Some(record)).unwrap();
         let bytes = cbor::to_vec(&entry);
-        assert_eq!(cbor::from_slice::<Entry>(&bytes, MAX_ENTRY_BYTES).unwrap(), entry);
+        assert_eq!(
+            cbor::from_slice::<Entry>(&bytes, MAX_ENTRY_BYTES).unwrap(),
+            entry
+        );
         entry.verify().unwrap();
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
@@ -208,16 +261,37 @@ pub(super) mod tests {
     #[test]
     fn limits_hold_and_stamps_grow() {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
-        let sign = |record: Record| Entry::sign(&key, cid("a"), Stamp::default(), Some(record)).map(drop);
-        sign(Record { tags: (0..64).map(|n| n.to_string()).collect(), ..Record::default() }).unwrap();
+        let sign =
+            |record: Record| Entry::sign(&key, cid("a"), Stamp::default(), Some(record)).map(drop);
+        sign(Record {
+            tags: (0..64).map(|n| n.to_string()).collect(),
+            ..Record::default()
+        })
+        .unwrap();
         for record in [
-            Record { tags: (0..65).map(|n| n.to_string()).collect(), ..Record::default() },
-            Record { tags: [String::new()].into(), ..Record::default() },
-            Record { description: Some("x".repeat(MAX_ENTRY_BYTES)), ..Record::default() },
+            Record {
+                tags: (0..65).map(|n| n.to_string()).collect(),
+                ..Record::default()
+            },
+            Record {
+                tags: [String::new()].into(),
+                ..Record::default()
+            },
+            Record {
+                description: Some("x".repeat(MAX_ENTRY_BYTES)),
+                ..Record::default()
+            },
         ] {
             assert!(matches!(sign(record), Err(MetadataError::Invalid { .. })));
         }
-        assert_eq!(Stamp { ms: 10, count: u32::MAX }.next(9), Stamp { ms: 11, count: 0 });
+        assert_eq!(
+            Stamp {
+                ms: 10,
+                count: u32::MAX
+            }
+            .next(9),
+            Stamp { ms: 11, count: 0 }
+        );
         let first = Stamp { ms: 10, count: 3 };
         assert_eq!(
             [first.next(9), first.next(10), first.next(11)].map(|s| (s.ms, s.count)),

@@ -55,40 +55,73 @@ fn count(totals: &Totals) -> u64 {
 }
 
 pub fn protocol(reason: impl ToString) -> MetadataError {
-    MetadataError::Protocol { reason: reason.to_string() }
+    MetadataError::Protocol {
+        reason: reason.to_string(),
+    }
 }
 
 impl Replica {
     pub fn new(name: String, metadata: Metadata, members: Arc<dyn Members>) -> Self {
         let me = metadata.inner.repo.keypair().public().to_peer_id();
-        Replica { name, metadata, me, members, verifier: Arc::default() }
+        Replica {
+            name,
+            metadata,
+            me,
+            members,
+            verifier: Arc::default(),
+        }
     }
 
     /// Checks and stores entries of others. Their authors had to be members when they wrote them, or at `at_ms`.
-    pub async fn take(&self, message: Message, at_ms: Option<u64>) -> Result<Ingested, MetadataError> {
-        let Message { authors, mut entries, .. } = message;
-        let (members, verifier, now) = (self.members.clone(), self.verifier.clone(), time::unix_ms());
+    pub async fn take(
+        &self,
+        message: Message,
+        at_ms: Option<u64>,
+    ) -> Result<Ingested, MetadataError> {
+        let Message {
+            authors,
+            mut entries,
+            ..
+        } = message;
+        let (members, verifier, now) =
+            (self.members.clone(), self.verifier.clone(), time::unix_ms());
         let stored = self.metadata.on_own_thread(move |store| {
             let (mut allowed, mut refusal) = (HashMap::new(), None);
             let allows = |(author, at_ms): &(PeerId, u64)| {
-                let shown = authors.iter().find(|(peer, _)| peer == author).map(|(_, credential)| credential);
+                let shown = authors
+                    .iter()
+                    .find(|(peer, _)| peer == author)
+                    .map(|(_, credential)| credential);
                 shown.is_some_and(|shown| {
-                    shown.len() <= MAX_CREDENTIAL_BYTES && members.allows(author, shown, *at_ms, true)
+                    shown.len() <= MAX_CREDENTIAL_BYTES
+                        && members.allows(author, shown, *at_ms, true)
                 })
             };
             entries.retain(|&Entry { author, stamp, .. }| {
-                let reason = match *allowed.entry((author, at_ms.unwrap_or(stamp.ms))).or_insert_with_key(allows) {
+                let reason = match *allowed
+                    .entry((author, at_ms.unwrap_or(stamp.ms)))
+                    .or_insert_with_key(allows)
+                {
                     false => "its author may not publish here",
                     true if stamp.ms > now + MAX_AHEAD_MS => "its time is more than a day ahead",
                     true => return true,
                 };
-                refusal = Some(MetadataError::Refused { author, reason: reason.into() });
+                refusal = Some(MetadataError::Refused {
+                    author,
+                    reason: reason.into(),
+                });
                 false
             });
-            entries
-                .iter()
-                .try_for_each(|entry| verifier.lock().unwrap_or_else(PoisonError::into_inner).verify(entry))?;
-            Ok(Ingested { new: store.insert(entries, &authors, Durability::Lazy)?, refusal })
+            entries.iter().try_for_each(|entry| {
+                verifier
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .verify(entry)
+            })?;
+            Ok(Ingested {
+                new: store.insert(entries, &authors, Durability::Lazy)?,
+                refusal,
+            })
         });
         stored.await
     }
@@ -105,10 +138,17 @@ impl Replica {
                 if let Some(credential) = checked.get(&(*author, stamp.ms)) {
                     return Ok(credential.clone());
                 }
-                let credential =
-                    if *author == me { members.credential().map(ByteBuf::from) } else { store.credential(author)? };
-                let credential = credential.filter(|credential| members.allows(author, credential, stamp.ms, true));
-                Ok(checked.entry((*author, stamp.ms)).or_insert(credential).clone())
+                let credential = if *author == me {
+                    members.credential().map(ByteBuf::from)
+                } else {
+                    store.credential(author)?
+                };
+                let credential = credential
+                    .filter(|credential| members.allows(author, credential, stamp.ms, true));
+                Ok(checked
+                    .entry((*author, stamp.ms))
+                    .or_insert(credential)
+                    .clone())
             })
         };
         self.metadata.on_own_thread(pack).await
@@ -117,7 +157,12 @@ impl Replica {
     fn hello(&self, totals: &Totals, vain: Option<[u8; 32]>) -> Frame {
         let credential = ByteBuf::from(self.members.credential().unwrap_or_default());
         let vain = vain.map(|digest| ByteBuf::from(digest.to_vec()));
-        Frame::Hello { space: self.name.to_string(), credential, totals: *totals, vain }
+        Frame::Hello {
+            space: self.name.to_string(),
+            credential,
+            totals: *totals,
+            vain,
+        }
     }
 
     /// Reads the other member's handshake: its totals, and this node's digest if syncing with it gave nothing new.
@@ -126,11 +171,24 @@ impl Replica {
         peer: &PeerId,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<(Totals, Option<ByteBuf>), MetadataError> {
-        let Frame::Hello { space, credential, totals, vain } = read(stream).await? else {
+        let Frame::Hello {
+            space,
+            credential,
+            totals,
+            vain,
+        } = read(stream).await?
+        else {
             return Err(protocol("the first frame is not a handshake"));
         };
-        if *space != *self.name || !self.members.allows(peer, &credential, time::unix_ms(), false) {
-            return Err(MetadataError::Refused { author: *peer, reason: "it is no member of this space".into() });
+        if *space != *self.name
+            || !self
+                .members
+                .allows(peer, &credential, time::unix_ms(), false)
+        {
+            return Err(MetadataError::Refused {
+                author: *peer,
+                reason: "it is no member of this space".into(),
+            });
         }
         Ok((totals, vain))
     }
@@ -147,13 +205,18 @@ impl Replica {
         requested: bool,
     ) -> Result<usize, MetadataError> {
         let own = self.metadata.totals().await?;
-        let vain = in_vain.get(&peer).filter(|(mine, _)| *mine == own.digest).map(|(_, other)| *other);
+        let vain = in_vain
+            .get(&peer)
+            .filter(|(mine, _)| *mine == own.digest)
+            .map(|(_, other)| *other);
         write(&mut stream, &self.hello(&own, vain)).await?;
         let (other, _) = self.read_hello(&peer, &mut stream).await?;
         if other.digest == own.digest || vain == Some(other.digest) {
             return Ok(0);
         }
-        let Frame::Sketch(sketch) = read(&mut stream).await? else { return Err(protocol("no summary follows")) };
+        let Frame::Sketch(sketch) = read(&mut stream).await? else {
+            return Err(protocol("no summary follows"));
+        };
         if !requested && count(&own).saturating_sub(count(&other)) > FAR_BEHIND {
             return Ok(0);
         }
@@ -170,25 +233,38 @@ impl Replica {
 
     /// The ids that only this node has, and those that only the other one has, by its summary.
     async fn few_differences(&self, sketch: &[u8]) -> Result<Option<Differences>, MetadataError> {
-        let Some(theirs) = Sketch::from_bytes(sketch) else { return Ok(None) };
+        let Some(theirs) = Sketch::from_bytes(sketch) else {
+            return Ok(None);
+        };
         let salt = theirs.salt();
-        Ok(self.metadata.on_own_thread(move |store| store.sketch(salt)).await?.difference(&theirs))
+        Ok(self
+            .metadata
+            .on_own_thread(move |store| store.sketch(salt))
+            .await?
+            .difference(&theirs))
     }
 
     /// Finds any number of differences, in several steps, and exchanges them as they are found: on a slow link the ids alone
     /// may take longer than a comparison may. Returns how many entries were new here.
-    async fn exchange_many(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<usize, MetadataError> {
+    async fn exchange_many(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<usize, MetadataError> {
         let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
         let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
         let mut step = Some(comparison.initiate().map_err(protocol)?);
         let (mut found, mut locator, mut new) = (Differences::default(), None, 0);
         while let Some(bytes) = step.take() {
             write(stream, &Frame::Compare(bytes.into())).await?;
-            let Frame::Compare(answer) = read(stream).await? else { return Err(protocol("no step follows")) };
+            let Frame::Compare(answer) = read(stream).await? else {
+                return Err(protocol("no step follows"));
+            };
             // A step may sum all ids.
             let stepping = self.metadata.on_own_thread(move |_| {
                 let (mut own, mut others) = (Vec::new(), Vec::new());
-                let step = comparison.reconcile_with_ids(&answer, &mut own, &mut others).map_err(protocol)?;
+                let step = comparison
+                    .reconcile_with_ids(&answer, &mut own, &mut others)
+                    .map_err(protocol)?;
                 let short = |id: Id| -> ShortId { std::array::from_fn(|at| id.as_bytes()[at]) };
                 found.0.extend(own.into_iter().map(short));
                 found.1.extend(others.into_iter().map(short));
@@ -196,7 +272,9 @@ impl Replica {
             });
             (comparison, step, found) = stepping.await?;
             if step.is_none() || found.0.len() + found.1.len() >= MAX_WANTED {
-                new += self.exchange(stream, std::mem::take(&mut found), &mut locator).await?;
+                new += self
+                    .exchange(stream, std::mem::take(&mut found), &mut locator)
+                    .await?;
             }
         }
         Ok(new)
@@ -214,7 +292,11 @@ impl Replica {
         }
         let mut new = 0;
         for part in need.chunks(MAX_WANTED) {
-            write(stream, &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect())).await?;
+            write(
+                stream,
+                &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect()),
+            )
+            .await?;
             loop {
                 match read(stream).await? {
                     Frame::Entries(message) => new += self.take(message, None).await?.new,
@@ -261,23 +343,32 @@ impl Replica {
         }
         let sketch = match count(&own).abs_diff(count(&other)) {
             0..=MAX_DIFFERENCE => {
-                self.metadata.on_own_thread(|store| Ok(store.sketch(random::u64())?.to_bytes())).await?
+                self.metadata
+                    .on_own_thread(|store| Ok(store.sketch(random::u64())?.to_bytes()))
+                    .await?
             }
             _ => Vec::new(),
         };
         write(&mut stream, &Frame::Sketch(sketch.into())).await?;
         let (mut comparison, mut locator) = (None, None);
         loop {
-            let frame = match frame::read(&mut stream, MAX_FRAME_BYTES).await.map_err(protocol)? {
+            let frame = match frame::read(&mut stream, MAX_FRAME_BYTES)
+                .await
+                .map_err(protocol)?
+            {
                 Some(frame) => frame,
                 None => return Ok(()),
             };
             match frame {
                 Frame::Compare(step) => {
                     let stepping = self.metadata.on_own_thread(move |store| {
-                        let begin = || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol);
+                        let begin =
+                            || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol);
                         let mut comparison = comparison.map_or_else(begin, Ok)?;
-                        Ok((comparison.reconcile(&step).map_err(protocol)?, Some(comparison)))
+                        Ok((
+                            comparison.reconcile(&step).map_err(protocol)?,
+                            Some(comparison),
+                        ))
                     });
                     let answer;
                     (answer, comparison) = stepping.await?;
@@ -289,13 +380,16 @@ impl Replica {
                     }
                 }
                 Frame::Want(ids) => {
-                    if ids.len() > MAX_WANTED || ids.iter().any(|id| !(16..=32).contains(&id.len())) {
+                    if ids.len() > MAX_WANTED || ids.iter().any(|id| !(16..=32).contains(&id.len()))
+                    {
                         return Err(protocol("wrong ids"));
                     }
                     self.send(&mut stream, &ids, &mut locator).await?;
                     write(&mut stream, &Frame::Done).await?;
                 }
-                Frame::Hello { .. } | Frame::Sketch(_) | Frame::Done => return Err(protocol("an unexpected frame")),
+                Frame::Hello { .. } | Frame::Sketch(_) | Frame::Done => {
+                    return Err(protocol("an unexpected frame"));
+                }
             }
         }
     }
@@ -306,5 +400,8 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> Result<
 }
 
 async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Frame, MetadataError> {
-    frame::read(stream, MAX_FRAME_BYTES).await.map_err(protocol)?.ok_or_else(|| protocol("the stream ended early"))
+    frame::read(stream, MAX_FRAME_BYTES)
+        .await
+        .map_err(protocol)?
+        .ok_or_else(|| protocol("the stream ended early"))
 }

@@ -18,7 +18,11 @@ const FEW: usize = if cfg!(test) { 4 } else { 32 };
 impl Store {
     /// The records that match a query.
     pub fn find(&self, query: &Query) -> Result<Found, MetadataError> {
-        let (plan, limit, times) = (query.scan(), query.limit.clamp(1, MAX_LIMIT), scan::times(&query.condition));
+        let (plan, limit, times) = (
+            query.scan(),
+            query.limit.clamp(1, MAX_LIMIT),
+            scan::times(&query.condition),
+        );
         // The position of a stamp among the results; `None` if their order is not by time.
         let rank = |Stamp { ms, count }| match query.order {
             Order::Newest => Some((!ms, !count)),
@@ -27,22 +31,32 @@ impl Store {
         };
         let mut segments: Vec<_> = self.with_index(|index| {
             let all = index.segments().enumerate();
-            let within = all.filter(|(_, s)| s.newest.ms.min(*times.end()) >= s.oldest.ms.max(*times.start()));
-            Ok(within.map(|(at, segment)| (rank(segment.newest).min(rank(segment.oldest)), at)).collect())
+            let within = all
+                .filter(|(_, s)| s.newest.ms.min(*times.end()) >= s.oldest.ms.max(*times.start()));
+            Ok(within
+                .map(|(at, segment)| (rank(segment.newest).min(rank(segment.oldest)), at))
+                .collect())
         })?;
         segments.sort_unstable();
-        let mut found = Found { index: plan.to_string(), ..Found::default() };
+        let mut found = Found {
+            index: plan.to_string(),
+            ..Found::default()
+        };
         // The rank of the last result, once there are enough.
         let mut last = None;
         for (best, at) in segments {
             if last.is_some() && best > last {
                 break;
             }
-            let mut candidates = self.with_index(|index| candidates(index, &*self.kv, at, &plan))?;
+            let mut candidates =
+                self.with_index(|index| candidates(index, &*self.kv, at, &plan))?;
             if query.order == Order::Newest {
                 candidates.reverse();
             }
-            for (stamp, number) in candidates.into_iter().filter(|(stamp, _)| times.contains(&stamp.ms)) {
+            for (stamp, number) in candidates
+                .into_iter()
+                .filter(|(stamp, _)| times.contains(&stamp.ms))
+            {
                 if last.is_some() && rank(stamp) > last {
                     break;
                 }
@@ -50,13 +64,18 @@ impl Store {
                     return Err(MetadataError::Stopped);
                 }
                 // A record may change while the query runs.
-                let Some(entry) = tables::entry(&*self.kv, number)? else { continue };
+                let Some(entry) = tables::entry(&*self.kv, number)? else {
+                    continue;
+                };
                 found.compared += 1;
                 if query.condition.matches(&entry) {
                     found.entries.push(entry);
                     if found.entries.len().is_multiple_of(limit) {
                         keep(&mut found.entries, query.order, limit);
-                        last = found.entries.get(limit - 1).and_then(|entry| rank(entry.stamp));
+                        last = found
+                            .entries
+                            .get(limit - 1)
+                            .and_then(|entry| rank(entry.stamp));
                     }
                 }
             }
@@ -67,7 +86,12 @@ impl Store {
 }
 
 /// Stamps and numbers of the entries of a segment that may match, sorted.
-fn candidates(index: &Index, kv: &dyn Kv, at: usize, scan: &Scan) -> Result<Vec<(Stamp, u64)>, MetadataError> {
+fn candidates(
+    index: &Index,
+    kv: &dyn Kv,
+    at: usize,
+    scan: &Scan,
+) -> Result<Vec<(Stamp, u64)>, MetadataError> {
     let mut out = Vec::new();
     match scan {
         Scan::Terms { range, .. } => out = index.find(kv, at, range)?,
@@ -97,14 +121,33 @@ fn candidates(index: &Index, kv: &dyn Kv, at: usize, scan: &Scan) -> Result<Vec<
 fn keep(entries: &mut Vec<Entry>, order: Order, limit: usize) {
     let mut seen = HashSet::with_capacity(entries.len());
     entries.retain(|entry| seen.insert((entry.cid, entry.author)));
-    entries.sort_by_cached_key(|Entry { cid, author, stamp, record, .. }| {
-        let record = record.as_ref();
-        let name =
-            record.filter(|_| order == Order::Name).and_then(|record| Some(record.name.as_ref()?.to_lowercase()));
-        let size = record.filter(|_| order == Order::Largest).and_then(|record| record.size);
-        let oldest = (order == Order::Oldest).then_some(*stamp);
-        // Those without a name or size last; equal ones in the same order on every node.
-        (name.is_none(), name, Reverse(size), oldest, Reverse(*stamp), *cid, *author)
-    });
+    entries.sort_by_cached_key(
+        |Entry {
+             cid,
+             author,
+             stamp,
+             record,
+             ..
+         }| {
+            let record = record.as_ref();
+            let name = record
+                .filter(|_| order == Order::Name)
+                .and_then(|record| Some(record.name.as_ref()?.to_lowercase()));
+            let size = record
+                .filter(|_| order == Order::Largest)
+                .and_then(|record| record.size);
+            let oldest = (order == Order::Oldest).then_some(*stamp);
+            // Those without a name or size last; equal ones in the same order on every node.
+            (
+                name.is_none(),
+                name,
+                Reverse(size),
+                oldest,
+                Reverse(*stamp),
+                *cid,
+                *author,
+            )
+        },
+    );
     entries.truncate(limit);
 }

@@ -20,12 +20,19 @@ const REMEMBERED: usize = 1_024;
 /// The public key in a peer ID, which holds it unless the key is long.
 fn key_of(author: &PeerId) -> Option<PublicKey> {
     let hash = author.as_ref();
-    (hash.code() == 0).then(|| PublicKey::try_decode_protobuf(hash.digest()).ok()).flatten()
+    (hash.code() == 0)
+        .then(|| PublicKey::try_decode_protobuf(hash.digest()).ok())
+        .flatten()
 }
 
 /// The first byte tells an inner node from a leaf, whose bytes begin with a letter.
 fn parent(one: [u8; 32], other: [u8; 32]) -> [u8; 32] {
-    Sha256::new().chain_update([1]).chain_update(one.min(other)).chain_update(one.max(other)).finalize().into()
+    Sha256::new()
+        .chain_update([1])
+        .chain_update(one.min(other))
+        .chain_update(one.max(other))
+        .finalize()
+        .into()
 }
 
 /// Builds the tree over at least one entry and gives each its path; returns the root.
@@ -45,10 +52,17 @@ fn signed_bytes(entry: &Entry) -> Result<Vec<u8>, MetadataError> {
     let message = entry.checked_message()?;
     match entry.path.as_chunks() {
         ([], []) => Ok(message),
-        (path, []) if path.len() <= LEVELS => {
-            Ok([BATCH_TAG, &path.iter().copied().fold(Sha256::digest(message).into(), parent)].concat())
-        }
-        _ => Err(MetadataError::Invalid { reason: format!("its path has {} bytes", entry.path.len()) }),
+        (path, []) if path.len() <= LEVELS => Ok([
+            BATCH_TAG,
+            &path
+                .iter()
+                .copied()
+                .fold(Sha256::digest(message).into(), parent),
+        ]
+        .concat()),
+        _ => Err(MetadataError::Invalid {
+            reason: format!("its path has {} bytes", entry.path.len()),
+        }),
     }
 }
 
@@ -57,17 +71,33 @@ pub fn sign(
     key: &Keypair,
     records: impl IntoIterator<Item = ((Cid, Option<Record>), Stamp)>,
 ) -> Result<Vec<Entry>, MetadataError> {
-    let (author, invalid) =
-        (key.public().to_peer_id(), |reason: &str| MetadataError::Invalid { reason: reason.into() });
+    let (author, invalid) = (key.public().to_peer_id(), |reason: &str| {
+        MetadataError::Invalid {
+            reason: reason.into(),
+        }
+    });
     if key_of(&author).is_none() {
-        return Err(invalid("this node has an RSA key, which its peer ID does not contain; an Ed25519 key is needed"));
+        return Err(invalid(
+            "this node has an RSA key, which its peer ID does not contain; an Ed25519 key is needed",
+        ));
     }
-    let unsigned = |((cid, record), stamp)| Entry { author, cid, stamp, record, signature: vec![], path: vec![] };
+    let unsigned = |((cid, record), stamp)| Entry {
+        author,
+        cid,
+        stamp,
+        record,
+        signature: vec![],
+        path: vec![],
+    };
     let mut entries: Vec<Entry> = records.into_iter().map(unsigned).collect();
     for batch in entries.chunks_mut(1 << LEVELS) {
         tree(batch)?;
-        let signature = key.sign(&signed_bytes(&batch[0])?).map_err(|_| invalid("it cannot be signed"))?;
-        batch.iter_mut().for_each(|entry| entry.signature.clone_from(&signature));
+        let signature = key
+            .sign(&signed_bytes(&batch[0])?)
+            .map_err(|_| invalid("it cannot be signed"))?;
+        batch
+            .iter_mut()
+            .for_each(|entry| entry.signature.clone_from(&signature));
     }
     Ok(entries)
 }
@@ -86,7 +116,10 @@ impl Verifier {
             return Ok(());
         }
         if !key_of(&entry.author).is_some_and(|key| key.verify(&claim.1, &entry.signature)) {
-            return Err(MetadataError::Refused { author: entry.author, reason: "its signature is wrong".into() });
+            return Err(MetadataError::Refused {
+                author: entry.author,
+                reason: "its signature is wrong".into(),
+            });
         }
         if self.valid.len() == REMEMBERED {
             self.valid.clear();
@@ -107,17 +140,40 @@ mod tests {
     fn each_entry_of_a_batch_is_valid_alone_and_lends_its_signature_to_no_other() {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         for count in [1usize, 2, 3, 16, 17, 43] {
-            let entries = sign(&key, (0..count).map(|n| ((cid(&n.to_string()), None), Stamp::default()))).unwrap();
-            assert_eq!(entries.iter().map(|entry| &entry.signature).collect::<HashSet<_>>().len(), count.div_ceil(16));
+            let entries = sign(
+                &key,
+                (0..count).map(|n| ((cid(&n.to_string()), None), Stamp::default())),
+            )
+            .unwrap();
+            assert_eq!(
+                entries
+                    .iter()
+                    .map(|entry| &entry.signature)
+                    .collect::<HashSet<_>>()
+                    .len(),
+                count.div_ceil(16)
+            );
             let mut verifier = Verifier::default();
             for entry in entries {
                 entry.verify().unwrap();
                 verifier.verify(&entry).unwrap();
                 for forged in [
-                    Entry { cid: cid("other"), ..entry.clone() },
-                    Entry { signature: vec![0; 64], ..entry.clone() },
-                    Entry { path: [&entry.path[..], &[0; 32]].concat(), ..entry.clone() },
-                    Entry { path: [&entry.path[..], &[0]].concat(), ..entry },
+                    Entry {
+                        cid: cid("other"),
+                        ..entry.clone()
+                    },
+                    Entry {
+                        signature: vec![0; 64],
+                        ..entry.clone()
+                    },
+                    Entry {
+                        path: [&entry.path[..], &[0; 32]].concat(),
+                        ..entry.clone()
+                    },
+                    Entry {
+                        path: [&entry.path[..], &[0]].concat(),
+                        ..entry
+                    },
                 ] {
                     assert!(verifier.verify(&forged).is_err(), "{forged:?}");
                 }
@@ -130,7 +186,10 @@ mod tests {
     fn an_oversized_entry_is_refused_despite_its_signature() {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let mut entry = Entry::sign(&key, cid("a"), Stamp::default(), None).unwrap();
-        entry.record = Some(Record { description: Some("x".repeat(2 * MAX_ENTRY_BYTES)), ..Record::default() });
+        entry.record = Some(Record {
+            description: Some("x".repeat(2 * MAX_ENTRY_BYTES)),
+            ..Record::default()
+        });
         entry.signature = key.sign(&entry.message()).unwrap();
         assert!(matches!(entry.verify(), Err(MetadataError::Invalid { .. })));
     }

@@ -39,7 +39,10 @@ fn mix(mut x: u64) -> u64 {
 impl Sketch {
     /// The summary of no ids. A random `salt` keeps authors from choosing ids that collide.
     pub fn new(salt: u64) -> Self {
-        Sketch { salt, cells: vec![Cell::default(); CELLS] }
+        Sketch {
+            salt,
+            cells: vec![Cell::default(); CELLS],
+        }
     }
 
     /// The salt, which both summaries must have.
@@ -69,7 +72,11 @@ impl Sketch {
         for at in self.positions(id) {
             let cell = &mut self.cells[at];
             // Only the difference of two counts matters, and that is small.
-            *cell = Cell { count: cell.count.wrapping_add(by), id: cell.id ^ id, check: cell.check ^ check };
+            *cell = Cell {
+                count: cell.count.wrapping_add(by),
+                id: cell.id ^ id,
+                check: cell.check ^ check,
+            };
         }
     }
 
@@ -80,14 +87,21 @@ impl Sketch {
         }
         for (cell, other) in self.cells.iter_mut().zip(&other.cells) {
             let Cell { count, id, check } = *other;
-            *cell = Cell { count: cell.count.wrapping_sub(count), id: cell.id ^ id, check: cell.check ^ check };
+            *cell = Cell {
+                count: cell.count.wrapping_sub(count),
+                id: cell.id ^ id,
+                check: cell.check ^ check,
+            };
         }
         let (mut own, mut others) = (Vec::new(), Vec::new());
         let mut open: Vec<usize> = (0..CELLS).collect();
         while let Some(at) = open.pop() {
             let Cell { count, id, check } = self.cells[at];
             // A cell with one id shows it, and without that one other cells may have one left.
-            if count.unsigned_abs() != 1 || check != self.check(id) || !self.positions(id).contains(&at) {
+            if count.unsigned_abs() != 1
+                || check != self.check(id)
+                || !self.positions(id).contains(&at)
+            {
                 continue;
             }
             if own.len() + others.len() == CELLS {
@@ -97,7 +111,10 @@ impl Sketch {
             self.change(id, -count);
             open.extend(self.positions(id));
         }
-        self.cells.iter().all(|cell| *cell == Cell::default()).then_some((own, others))
+        self.cells
+            .iter()
+            .all(|cell| *cell == Cell::default())
+            .then_some((own, others))
     }
 
     /// The salt and the cells, all in big-endian order.
@@ -121,10 +138,17 @@ impl Sketch {
             let (count, rest) = bytes.split_first_chunk()?;
             let (id, check) = rest.split_first_chunk()?;
             let check = u32::from_be_bytes(check.try_into().ok()?);
-            Some(Cell { count: i16::from_be_bytes(*count), id: u128::from_be_bytes(*id), check })
+            Some(Cell {
+                count: i16::from_be_bytes(*count),
+                id: u128::from_be_bytes(*id),
+                check,
+            })
         };
         let cells = cells.chunks(CELL_BYTES).map(cell).collect::<Option<_>>()?;
-        Some(Sketch { salt: u64::from_be_bytes(*salt), cells })
+        Some(Sketch {
+            salt: u64::from_be_bytes(*salt),
+            cells,
+        })
     }
 }
 
@@ -163,7 +187,10 @@ mod tests {
         assert!(failed.count() <= 15);
         assert_eq!(sketch(1, 0..5_000).difference(&sketch(1, 0..0)), None);
         assert_eq!(sketch(1, 0..1).difference(&sketch(2, 0..0)), None);
-        assert_eq!(sketch(1, 0..9).difference(&sketch(1, 0..9)), Some((vec![], vec![])));
+        assert_eq!(
+            sketch(1, 0..9).difference(&sketch(1, 0..9)),
+            Some((vec![], vec![]))
+        );
     }
 
     #[test]

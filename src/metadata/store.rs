@@ -97,7 +97,11 @@ impl Locator {
         let mut numbers = Vec::with_capacity(ids.len());
         for id in ids.iter().filter_map(|id| id.as_ref().first_chunk()) {
             let from = &self.0[self.0.partition_point(|(other, _)| other < id)..];
-            numbers.extend(from.iter().take_while(|(other, _)| other == id).map(|(_, number)| number));
+            numbers.extend(
+                from.iter()
+                    .take_while(|(other, _)| other == id)
+                    .map(|(_, number)| number),
+            );
         }
         numbers.sort_unstable();
         numbers
@@ -122,11 +126,18 @@ impl Store {
                     kv.commit(batch, Durability::Lazy)?;
                     return Self::open(kv);
                 }
-                Some((version, _)) => return Err(damaged(format!("it has version {version}, not {VERSION}"))),
+                Some((version, _)) => {
+                    return Err(damaged(format!("it has version {version}, not {VERSION}")));
+                }
                 None => return Err(damaged("its totals are empty")),
             },
         };
-        Ok(Store { kv, index: Mutex::default(), totals: Mutex::new(totals), stamp: Mutex::default() })
+        Ok(Store {
+            kv,
+            index: Mutex::default(),
+            totals: Mutex::new(totals),
+            stamp: Mutex::default(),
+        })
     }
 
     /// Runs `work` with the index locked.
@@ -157,15 +168,25 @@ impl Store {
     ) -> Result<(), MetadataError> {
         let mut chosen = HashMap::new();
         for cid in cids.filter(|cid| Codec::from(cid.codec()) == Codec::DagPb) {
-            let recorded = self.get(cid)?.into_iter().find(|entry| entry.author == *author);
-            *cid = *chosen.entry(*cid.hash()).or_insert(recorded.map_or(*cid, |entry| entry.cid));
+            let recorded = self
+                .get(cid)?
+                .into_iter()
+                .find(|entry| entry.author == *author);
+            *cid = *chosen
+                .entry(*cid.hash())
+                .or_insert(recorded.map_or(*cid, |entry| entry.cid));
         }
         Ok(())
     }
 
     /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks of other authors have no
     /// effect: their entries never compete with these.
-    pub fn stamps(&self, me: &PeerId, now_ms: u64, cids: &[Cid]) -> Result<Vec<Stamp>, MetadataError> {
+    pub fn stamps(
+        &self,
+        me: &PeerId,
+        now_ms: u64,
+        cids: &[Cid],
+    ) -> Result<Vec<Stamp>, MetadataError> {
         let (_, newest) = self.usage(me)?;
         let mut last = locked(&self.stamp);
         *last = newest.max(*last);
@@ -181,13 +202,22 @@ impl Store {
 
     /// Stamps that only exceed those about the same CID. After one write with a clock far ahead, others would otherwise refuse
     /// all later ones until that time.
-    fn stamps_by_cid(&self, me: &PeerId, now_ms: u64, cids: &[Cid]) -> Result<Vec<Stamp>, MetadataError> {
+    fn stamps_by_cid(
+        &self,
+        me: &PeerId,
+        now_ms: u64,
+        cids: &[Cid],
+    ) -> Result<Vec<Stamp>, MetadataError> {
         self.with_index(|index| {
             let mut given: HashMap<Cid, Stamp> = HashMap::new();
             let next = |cid: &Cid| {
-                let stored =
-                    index.about(&*self.kv, cid)?.into_iter().find(|(_, old)| (old.author, old.cid) == (*me, *cid));
-                let last = given.entry(*cid).or_insert(stored.map(|(_, old)| old.stamp).unwrap_or_default());
+                let stored = index
+                    .about(&*self.kv, cid)?
+                    .into_iter()
+                    .find(|(_, old)| (old.author, old.cid) == (*me, *cid));
+                let last = given
+                    .entry(*cid)
+                    .or_insert(stored.map(|(_, old)| old.stamp).unwrap_or_default());
                 *last = last.next(now_ms);
                 Ok(*last)
             };
@@ -204,12 +234,17 @@ impl Store {
     ) -> Result<usize, MetadataError> {
         self.with_index(|index| {
             // Only entries of others come with credentials.
-            let Changes { added, replaced, usage } = self.changes(index, entries, authors.is_empty())?;
+            let Changes {
+                added,
+                replaced,
+                usage,
+            } = self.changes(index, entries, authors.is_empty())?;
             if added.is_empty() {
                 return Ok(0);
             }
             index.compact(&*self.kv)?;
-            let (mut totals, mut batch, segments) = (self.totals(), Batch::new(), index.segments().count());
+            let (mut totals, mut batch, segments) =
+                (self.totals(), Batch::new(), index.segments().count());
             index.remove(&replaced, &mut batch);
             for (number, old) in &replaced {
                 totals.count(old, &old.id(), false);
@@ -223,38 +258,80 @@ impl Store {
             }
             for (author, (count, newest)) in usage {
                 totals.newest = totals.newest.max(newest);
-                batch.put(COUNTS, author.to_bytes(), [&count.to_be_bytes()[..], &cbor::to_vec(&newest)].concat());
+                batch.put(
+                    COUNTS,
+                    author.to_bytes(),
+                    [&count.to_be_bytes()[..], &cbor::to_vec(&newest)].concat(),
+                );
                 // Only a credential that came with the newest entry was checked for its time.
                 if let Some((_, credential)) = authors.iter().find(|(peer, _)| *peer == author)
-                    && added.iter().rev().any(|entry| entry.stamp == newest && entry.author == author)
+                    && added
+                        .iter()
+                        .rev()
+                        .any(|entry| entry.stamp == newest && entry.author == author)
                 {
-                    let known = Author { newest_ms: newest.ms, credential: credential.clone() };
+                    let known = Author {
+                        newest_ms: newest.ms,
+                        credential: credential.clone(),
+                    };
                     batch.put(AUTHORS, author.to_bytes(), cbor::to_vec(&known));
                 }
             }
-            batch.put(META, TOTALS, [&[VERSION][..], &cbor::to_vec(&totals)].concat());
+            batch.put(
+                META,
+                TOTALS,
+                [&[VERSION][..], &cbor::to_vec(&totals)].concat(),
+            );
             // A crash then costs one segment of others' entries at most.
             let sealed = index.segments().count() > segments;
-            self.kv.commit(batch, if sealed { Durability::Immediate } else { durability })?;
+            self.kv.commit(
+                batch,
+                if sealed {
+                    Durability::Immediate
+                } else {
+                    durability
+                },
+            )?;
             *locked(&self.totals) = totals;
             Ok(added.len())
         })
     }
 
     /// Picks the entries that win. Beyond a quota `own` ones are an error, and those of others are left out.
-    fn changes(&self, index: &mut Index, mut entries: Vec<Entry>, own: bool) -> Result<Changes, MetadataError> {
+    fn changes(
+        &self,
+        index: &mut Index,
+        mut entries: Vec<Entry>,
+        own: bool,
+    ) -> Result<Changes, MetadataError> {
         entries.sort_by(precedence);
-        let (mut changes, mut seen, totals) =
-            (Changes::default(), HashSet::with_capacity(entries.len()), self.totals());
+        let (mut changes, mut seen, totals) = (
+            Changes::default(),
+            HashSet::with_capacity(entries.len()),
+            self.totals(),
+        );
         let mut stored = totals.records + totals.removed;
-        for entry in entries.into_iter().rev().filter(|entry| seen.insert((entry.cid, entry.author))) {
+        for entry in entries
+            .into_iter()
+            .rev()
+            .filter(|entry| seen.insert((entry.cid, entry.author)))
+        {
             let (count, newest) = match changes.usage.entry(entry.author) {
                 hash_map::Entry::Occupied(known) => known.into_mut(),
                 hash_map::Entry::Vacant(free) => free.insert(self.usage(&entry.author)?),
             };
-            let full = [(stored, MAX_ENTRIES), (*count, MAX_OF_AUTHOR)].into_iter().find(|(has, max)| has >= max);
-            let is_same = |(_, old): &(u64, Entry)| (old.author, old.cid) == (entry.author, entry.cid);
-            match (index.about(&*self.kv, &entry.cid)?.into_iter().find(is_same), full) {
+            let full = [(stored, MAX_ENTRIES), (*count, MAX_OF_AUTHOR)]
+                .into_iter()
+                .find(|(has, max)| has >= max);
+            let is_same =
+                |(_, old): &(u64, Entry)| (old.author, old.cid) == (entry.author, entry.cid);
+            match (
+                index
+                    .about(&*self.kv, &entry.cid)?
+                    .into_iter()
+                    .find(is_same),
+                full,
+            ) {
                 (Some((_, old)), _) if precedence(&entry, &old).is_le() => continue,
                 (Some(old), _) => changes.replaced.push(old),
                 (None, Some((_, max))) if own => return Err(MetadataError::Full { max }),
@@ -269,17 +346,26 @@ impl Store {
     }
 
     fn usage(&self, author: &PeerId) -> Result<Usage, MetadataError> {
-        let Some(bytes) = self.kv.get(COUNTS, &author.to_bytes())? else { return Ok(Usage::default()) };
-        let (count, newest) = bytes.split_first_chunk().ok_or_else(|| damaged("a count is cut"))?;
+        let Some(bytes) = self.kv.get(COUNTS, &author.to_bytes())? else {
+            return Ok(Usage::default());
+        };
+        let (count, newest) = bytes
+            .split_first_chunk()
+            .ok_or_else(|| damaged("a count is cut"))?;
         // Version 2 has the newest stamp of all authors only.
-        let newest =
-            if newest.is_empty() { self.totals().newest } else { cbor::from_slice(newest, 64).map_err(damaged)? };
+        let newest = if newest.is_empty() {
+            self.totals().newest
+        } else {
+            cbor::from_slice(newest, 64).map_err(damaged)?
+        };
         Ok((u64::from_be_bytes(*count), newest))
     }
 
     fn author(&self, author: &PeerId) -> Result<Option<Author>, MetadataError> {
         let bytes = self.kv.get(AUTHORS, &author.to_bytes())?;
-        bytes.map(|bytes| cbor::from_slice(&bytes, MAX_CREDENTIAL_BYTES + 64).map_err(damaged)).transpose()
+        bytes
+            .map(|bytes| cbor::from_slice(&bytes, MAX_CREDENTIAL_BYTES + 64).map_err(damaged))
+            .transpose()
     }
 
     /// The credential that allows an author to publish.
@@ -290,29 +376,50 @@ impl Store {
     /// The records of all authors about a CID.
     pub fn get(&self, cid: &Cid) -> Result<Vec<Entry>, MetadataError> {
         let entries = self.with_index(|index| index.about(&*self.kv, cid))?;
-        Ok(entries.into_iter().map(|(_, entry)| entry).filter(|entry| entry.record.is_some()).collect())
+        Ok(entries
+            .into_iter()
+            .map(|(_, entry)| entry)
+            .filter(|entry| entry.record.is_some())
+            .collect())
     }
 
     /// The records after a key, in the order in which they were stored, and the key of the last unless there are no more.
-    pub fn page(&self, after: Option<Vec<u8>>) -> Result<(Vec<Entry>, Option<Vec<u8>>), MetadataError> {
+    pub fn page(
+        &self,
+        after: Option<Vec<u8>>,
+    ) -> Result<(Vec<Entry>, Option<Vec<u8>>), MetadataError> {
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut rows = self.kv.scan(ENTRIES, from, Bound::Unbounded, PAGE)?;
-        let entries = rows.iter().map(|(_, bytes)| decode(bytes)).collect::<Result<Vec<_>, _>>()?;
-        let next = rows.pop().filter(|_| entries.len() == PAGE).map(|(key, _)| key);
-        Ok((entries.into_iter().filter(|entry| entry.record.is_some()).collect(), next))
+        let entries = rows
+            .iter()
+            .map(|(_, bytes)| decode(bytes))
+            .collect::<Result<Vec<_>, _>>()?;
+        let next = rows
+            .pop()
+            .filter(|_| entries.len() == PAGE)
+            .map(|(key, _)| key);
+        Ok((
+            entries
+                .into_iter()
+                .filter(|entry| entry.record.is_some())
+                .collect(),
+            next,
+        ))
     }
 
     /// Calls `each` for every entry. Changes continue between two segments.
     fn summaries(&self, each: &mut dyn FnMut(Summary)) -> Result<(), MetadataError> {
         let segments = self.with_index(|index| Ok(index.segments().count()))?;
-        (0..segments).try_for_each(|at| self.with_index(|index| index.summaries(&*self.kv, at, each)))
+        (0..segments)
+            .try_for_each(|at| self.with_index(|index| index.summaries(&*self.kv, at, each)))
     }
 
     /// The times and ids of all entries, for reconciliation.
     pub fn ids(&self) -> Result<NegentropyStorageVector, MetadataError> {
         let mut ids = NegentropyStorageVector::with_capacity(tables::mapped_capacity::<Id>());
         self.summaries(&mut |entry| {
-            ids.insert(entry.ms, Id::from_byte_array(entry.id)).expect("it is not sealed yet")
+            ids.insert(entry.ms, Id::from_byte_array(entry.id))
+                .expect("it is not sealed yet")
         })?;
         ids.seal().map_err(damaged)?;
         Ok(ids)
@@ -328,26 +435,44 @@ impl Store {
     /// Finds the present entries by their ids.
     pub fn locator(&self) -> Result<Locator, MetadataError> {
         let mut ids = tables::long_list();
-        self.summaries(&mut |entry| ids.push((std::array::from_fn(|at| entry.id[at]), entry.number)))?;
+        self.summaries(&mut |entry| {
+            ids.push((std::array::from_fn(|at| entry.id[at]), entry.number))
+        })?;
         ids.sort_unstable_by_key(|(id, _)| u64::from_be_bytes(*id));
         Ok(Locator(ids))
     }
 
     /// The entries with these numbers; those replaced meanwhile are left out.
     pub fn by_number(&self, numbers: &[u64]) -> Result<Vec<Entry>, MetadataError> {
-        numbers.iter().filter_map(|number| tables::entry(&*self.kv, *number).transpose()).collect()
+        numbers
+            .iter()
+            .filter_map(|number| tables::entry(&*self.kv, *number).transpose())
+            .collect()
     }
 }
 
 /// Of two entries of the same author and CID the greater one replaces the other, on every node alike.
 fn precedence(one: &Entry, other: &Entry) -> std::cmp::Ordering {
-    one.stamp.cmp(&other.stamp).then_with(|| one.id().cmp(&other.id()))
+    one.stamp
+        .cmp(&other.stamp)
+        .then_with(|| one.id().cmp(&other.id()))
 }
 
 impl Totals {
     fn count(&mut self, entry: &Entry, id: &[u8; 32], added: bool) {
-        let counter = if entry.record.is_some() { &mut self.records } else { &mut self.removed };
-        *counter = if added { *counter + 1 } else { counter.saturating_sub(1) };
-        self.digest.iter_mut().zip(id).for_each(|(all, byte)| *all ^= byte);
+        let counter = if entry.record.is_some() {
+            &mut self.records
+        } else {
+            &mut self.removed
+        };
+        *counter = if added {
+            *counter + 1
+        } else {
+            counter.saturating_sub(1)
+        };
+        self.digest
+            .iter_mut()
+            .zip(id)
+            .for_each(|(all, byte)| *all ^= byte);
     }
 }

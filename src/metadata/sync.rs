@@ -53,16 +53,30 @@ struct Space {
 
 /// The pause after a comparison; `productive` has its duration if it brought new entries, `jitter` is from 0 to 1.
 pub(super) fn pause(productive: Option<Duration>, jitter: f64) -> Duration {
-    productive.map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE)).mul_f64(0.75 + jitter / 2.0)
+    productive
+        .map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE))
+        .mul_f64(0.75 + jitter / 2.0)
 }
 
 /// Takes part in a space until the future is dropped.
 pub async fn run(name: String, metadata: Metadata, net: Net, members: Arc<dyn Members>) {
-    let space =
-        Space { topic: topic(&name), replica: Replica::new(name, metadata, members), net, received: Notify::new() };
+    let space = Space {
+        topic: topic(&name),
+        replica: Replica::new(name, metadata, members),
+        net,
+        received: Notify::new(),
+    };
     // Accepted from the start, so that no early caller is refused.
-    let inbound = space.net.streams().accept(&[PROTOCOL], Class::Bulk, MAX_SERVED);
-    tokio::join!(space.receive(), space.publish(), space.compare(), space.serve(inbound));
+    let inbound = space
+        .net
+        .streams()
+        .accept(&[PROTOCOL], Class::Bulk, MAX_SERVED);
+    tokio::join!(
+        space.receive(),
+        space.publish(),
+        space.compare(),
+        space.serve(inbound)
+    );
 }
 
 impl Space {
@@ -82,7 +96,9 @@ impl Space {
                 self.hear(message).await;
                 let arrived = std::iter::from_fn(|| incoming.try_recv().ok()).take(QUEUE);
                 // The comparison finds the entries of dropped messages.
-                arrived.filter_map(|message| waiting.push(message.author, message)).for_each(Incoming::ignore);
+                arrived
+                    .filter_map(|message| waiting.push(message.author, message))
+                    .for_each(Incoming::ignore);
                 next = waiting.pop();
             }
         }
@@ -102,8 +118,9 @@ impl Space {
         match taken.and_then(|taken| taken.refusal.map_or(Ok(()), Err)) {
             Ok(()) => message.accept(),
             Err(
-                error
-                @ (MetadataError::Refused { .. } | MetadataError::Protocol { .. } | MetadataError::Invalid { .. }),
+                error @ (MetadataError::Refused { .. }
+                | MetadataError::Protocol { .. }
+                | MetadataError::Invalid { .. }),
             ) => {
                 tracing::debug!(via = %message.via, %error, "metadata is refused");
                 message.reject();
@@ -125,15 +142,28 @@ impl Space {
                 Err(RecvError::Closed) => return,
             };
             let mut entries = vec![entry];
-            entries.extend(std::iter::from_fn(|| new.try_recv().ok().map(|entry| *entry)).take(super::QUEUE));
-            let messages = self.replica.messages(|_| Ok(entries)).await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "metadata was not published");
-                Vec::new()
-            });
+            entries.extend(
+                std::iter::from_fn(|| new.try_recv().ok().map(|entry| *entry)).take(super::QUEUE),
+            );
+            let messages = self
+                .replica
+                .messages(|_| Ok(entries))
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::warn!(%error, "metadata was not published");
+                    Vec::new()
+                });
             for message in messages {
-                match self.net.gossip().publish(&self.topic, cbor::to_vec(&message)).await {
+                match self
+                    .net
+                    .gossip()
+                    .publish(&self.topic, cbor::to_vec(&message))
+                    .await
+                {
                     Ok(()) | Err(NetError::NoPeers { .. }) => {}
-                    Err(error) => tracing::debug!(%error, "metadata was not published; others find it by comparison"),
+                    Err(error) => {
+                        tracing::debug!(%error, "metadata was not published; others find it by comparison")
+                    }
                 }
             }
         }
@@ -163,8 +193,11 @@ impl Space {
                 in_vain.clear();
                 let (mut reached, mut new) = (0, 0);
                 for peer in others.into_iter().take(MAX_ASKED) {
-                    if let Ok(Ok(more)) =
-                        tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, true)).await
+                    if let Ok(Ok(more)) = tokio::time::timeout(
+                        COMPARE_LIMIT,
+                        self.compare_with(peer, &mut in_vain, true),
+                    )
+                    .await
                     {
                         (reached, new) = (reached + 1, new + more);
                     }
@@ -177,7 +210,9 @@ impl Space {
                 continue;
             }
             let (peer, began) = (others[random::u64() as usize % others.len()], time::now());
-            match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, false)).await {
+            match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, false))
+                .await
+            {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
                     tracing::debug!(%peer, new, "metadata that was missing here");
@@ -195,7 +230,12 @@ impl Space {
         in_vain: &mut FruitlessSyncs,
         requested: bool,
     ) -> Result<usize, MetadataError> {
-        let (_, stream) = self.net.streams().open(peer, &[PROTOCOL], Class::Bulk).await.map_err(protocol)?;
+        let (_, stream) = self
+            .net
+            .streams()
+            .open(peer, &[PROTOCOL], Class::Bulk)
+            .await
+            .map_err(protocol)?;
         self.replica.compare(peer, stream, in_vain, requested).await
     }
 

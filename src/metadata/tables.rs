@@ -21,7 +21,9 @@ pub const SEGMENTS: &str = "segments";
 pub const PAGE: usize = 1_000;
 
 pub fn damaged(reason: impl ToString) -> MetadataError {
-    MetadataError::Damaged { reason: reason.to_string() }
+    MetadataError::Damaged {
+        reason: reason.to_string(),
+    }
 }
 
 /// A capacity for a list with an item for each entry. glibc maps 32 MiB or more by itself and returns it to the system;
@@ -48,7 +50,9 @@ pub fn decode(bytes: &[u8]) -> Result<Entry, MetadataError> {
 
 /// An entry, unless it was replaced.
 pub fn entry(kv: &dyn Kv, number: u64) -> Result<Option<Entry>, MetadataError> {
-    kv.get(ENTRIES, &key(number))?.map(|bytes| decode(&bytes)).transpose()
+    kv.get(ENTRIES, &key(number))?
+        .map(|bytes| decode(&bytes))
+        .transpose()
 }
 
 /// Calls `each` for the entries with these numbers, in order.
@@ -58,9 +62,16 @@ pub fn each_entry(
     each: &mut dyn FnMut(u64, Entry) -> Result<(), MetadataError>,
 ) -> Result<(), MetadataError> {
     loop {
-        let page = kv.scan(ENTRIES, Bound::Included(&key(numbers.start)), Bound::Excluded(&key(numbers.end)), PAGE)?;
+        let page = kv.scan(
+            ENTRIES,
+            Bound::Included(&key(numbers.start)),
+            Bound::Excluded(&key(numbers.end)),
+            PAGE,
+        )?;
         for (key, bytes) in &page {
-            let [a, b, c, d, e] = key[..] else { return Err(damaged("an entry's number is cut")) };
+            let [a, b, c, d, e] = key[..] else {
+                return Err(damaged("an entry's number is cut"));
+            };
             let number = u64::from_be_bytes([0, 0, 0, a, b, c, d, e]);
             each(number, decode(bytes)?)?;
             numbers.start = number + 1;

@@ -31,7 +31,12 @@ impl Members for Open {
 
 pub(super) fn record(name: &str, tags: &[&str], size: u64) -> Record {
     let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
-    Record { name: Some(name.into()), tags, size: Some(size), ..Record::default() }
+    Record {
+        name: Some(name.into()),
+        tags,
+        size: Some(size),
+        ..Record::default()
+    }
 }
 
 fn new(folder: &tempfile::TempDir) -> Metadata {
@@ -39,15 +44,25 @@ fn new(folder: &tempfile::TempDir) -> Metadata {
 }
 
 async fn found(metadata: &Metadata, text: &str) -> Vec<String> {
-    let found = metadata.find(Query::parse(text, time::unix_ms()).unwrap()).await.unwrap();
-    found.entries.into_iter().filter_map(|entry| entry.record?.name).collect()
+    let found = metadata
+        .find(Query::parse(text, time::unix_ms()).unwrap())
+        .await
+        .unwrap();
+    found
+        .entries
+        .into_iter()
+        .filter_map(|entry| entry.record?.name)
+        .collect()
 }
 
 #[tokio::test]
 async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let metadata = new(&folder);
-    let video = Record { media_type: Some("video/mp4".into()), ..record("Trip.mp4", &["holiday"], 5_000) };
+    let video = Record {
+        media_type: Some("video/mp4".into()),
+        ..record("Trip.mp4", &["holiday"], 5_000)
+    };
     let report = Record {
         title: Some("Annual report".into()),
         properties: [
@@ -58,7 +73,11 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
         creator: Some("Ada Lovelace".into()),
         ..record("a.pdf", &["report", "Work"], 70)
     };
-    let records = vec![(cid("a"), Some(report)), (cid("b"), Some(video)), (cid("c"), Some(record("c", &[], 1)))];
+    let records = vec![
+        (cid("a"), Some(report)),
+        (cid("b"), Some(video)),
+        (cid("c"), Some(record("c", &[], 1))),
+    ];
     metadata.put(records).await.unwrap();
     for (text, names) in [
         ("", &["c", "Trip.mp4", "a.pdf"][..]),
@@ -80,19 +99,36 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
     ] {
         assert_eq!(found(&metadata, text).await, names, "{text}");
     }
-    metadata.put(vec![(cid("a"), Some(record("new.pdf", &["report"], 70))), (cid("b"), None)]).await.unwrap();
+    metadata
+        .put(vec![
+            (cid("a"), Some(record("new.pdf", &["report"], 70))),
+            (cid("b"), None),
+        ])
+        .await
+        .unwrap();
     let changed = metadata.totals().await.unwrap();
     assert_eq!((changed.records, changed.removed), (2, 1));
     drop(metadata);
     let metadata = new(&folder);
     assert_eq!(metadata.totals().await.unwrap(), changed);
     assert_eq!(found(&metadata, "").await, ["new.pdf", "c"]);
-    assert_eq!(found(&metadata, "annual or tag=work or tag=holiday").await, [""; 0]);
+    assert_eq!(
+        found(&metadata, "annual or tag=work or tag=holiday").await,
+        [""; 0]
+    );
     assert!(metadata.get(cid("b")).await.unwrap().is_empty());
     let (all, next) = metadata.page(None).await.unwrap();
     assert_eq!((all.len(), next), (2, None));
-    let long = Record { description: Some("x".repeat(20_000)), ..Record::default() };
-    let refused = metadata.put(vec![(cid("d"), Some(record("d", &[], 1))), (cid("e"), Some(long))]).await;
+    let long = Record {
+        description: Some("x".repeat(20_000)),
+        ..Record::default()
+    };
+    let refused = metadata
+        .put(vec![
+            (cid("d"), Some(record("d", &[], 1))),
+            (cid("e"), Some(long)),
+        ])
+        .await;
     assert!(refused.unwrap_err().to_string().contains("at most 16384"));
     assert_eq!(metadata.totals().await.unwrap(), changed, "all or none");
 }
@@ -103,7 +139,16 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
 async fn every_index_finds_what_a_look_at_all_records_finds() {
     let folder = tempfile::tempdir().unwrap();
     let metadata = new(&folder);
-    let words = ["Zürich", "report", "re", "a b", "x".repeat(100).leak(), "A-B", "ἀρχή", "re*"];
+    let words = [
+        "Zürich",
+        "report",
+        "re",
+        "a b",
+        "x".repeat(100).leak(),
+        "A-B",
+        "ἀρχή",
+        "re*",
+    ];
     let random = |n: u64| n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
     let records = (0..1_200u64).map(|n| {
         let word = |salt| words[random(n * 7 + salt) as usize % words.len()];
@@ -118,36 +163,84 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
             ..record(word(4), &[word(5)], random(n + 9) % 50)
         };
         // Most replace or remove earlier ones, and they arrive in any order.
-        let stamp = Stamp { ms: time::unix_ms() - random(n * n) % 7_200_000, count: n as u32 };
-        ((cid(&(random(n * 31) % 400).to_string()), Some(record).filter(|_| n % 10 > 0)), stamp)
+        let stamp = Stamp {
+            ms: time::unix_ms() - random(n * n) % 7_200_000,
+            count: n as u32,
+        };
+        (
+            (
+                cid(&(random(n * 31) % 400).to_string()),
+                Some(record).filter(|_| n % 10 > 0),
+            ),
+            stamp,
+        )
     });
     let entries = signature::sign(&Keypair::generate_ed25519(), records).unwrap();
-    let insert = |store: &Store, part: &[Entry]| store.insert(part.to_vec(), &[], Durability::Immediate).map(drop);
-    metadata.with(move |store| entries.chunks(50).try_for_each(|part| insert(store, part))).await.unwrap();
+    let insert = |store: &Store, part: &[Entry]| {
+        store
+            .insert(part.to_vec(), &[], Durability::Immediate)
+            .map(drop)
+    };
+    metadata
+        .with(move |store| entries.chunks(50).try_for_each(|part| insert(store, part)))
+        .await
+        .unwrap();
     drop(metadata);
     let metadata = new(&folder);
     let (all, _) = metadata.page(None).await.unwrap();
     let mut indexes = std::collections::BTreeSet::new();
     let fields = ["name", "title", "tag", "type", "p", "text", "description"];
     let texts = fields.iter().flat_map(|field| {
-        let values = words.iter().copied().chain(["text/1", "text/*", "r*", "z*", "*rt", "r*o*t"]);
+        let values = words
+            .iter()
+            .copied()
+            .chain(["text/1", "text/*", "r*", "z*", "*rt", "r*o*t"]);
         values.flat_map(move |value| ["=", "~"].map(|sign| format!("{field}{sign}\"{value}\"")))
     });
-    let numbers = ["size<7", "size<=7", "size>7", "size>=7", "size=7", "size!=7", "time>1h", "time<1h", "time<=0s"];
-    let several =
-        ["n<0", "n>=-1 size>20", "tag=re or report or n=3", "(re or zürich) type=text/1 time<1h", "re or not a"];
-    let own = [format!("cid={}", all[0].cid), format!("author={}", all[0].author)];
-    for text in texts.chain(numbers.map(str::to_owned)).chain(several.map(str::to_owned)).chain(own) {
+    let numbers = [
+        "size<7", "size<=7", "size>7", "size>=7", "size=7", "size!=7", "time>1h", "time<1h",
+        "time<=0s",
+    ];
+    let several = [
+        "n<0",
+        "n>=-1 size>20",
+        "tag=re or report or n=3",
+        "(re or zürich) type=text/1 time<1h",
+        "re or not a",
+    ];
+    let own = [
+        format!("cid={}", all[0].cid),
+        format!("author={}", all[0].author),
+    ];
+    for text in texts
+        .chain(numbers.map(str::to_owned))
+        .chain(several.map(str::to_owned))
+        .chain(own)
+    {
         let mut query = Query::parse(&text, time::unix_ms()).unwrap();
         query.limit = 1_000;
         let found = metadata.find(query.clone()).await.unwrap();
         indexes.insert(found.index.split(' ').next().unwrap_or_default().to_owned());
-        let mut expected: Vec<_> = all.iter().filter(|entry| query.condition.matches(entry)).cloned().collect();
+        let mut expected: Vec<_> = all
+            .iter()
+            .filter(|entry| query.condition.matches(entry))
+            .cloned()
+            .collect();
         expected.sort_by_key(|entry| std::cmp::Reverse(entry.stamp));
         assert!(found.entries == expected, "{text} by {}", found.index);
         for order in [Order::Newest, Order::Oldest] {
-            let first = metadata.find(Query { order, limit: 7, ..query.clone() }).await.unwrap();
-            assert!(first.entries.iter().eq(expected.iter().take(7)), "{text}, {order:?}");
+            let first = metadata
+                .find(Query {
+                    order,
+                    limit: 7,
+                    ..query.clone()
+                })
+                .await
+                .unwrap();
+            assert!(
+                first.entries.iter().eq(expected.iter().take(7)),
+                "{text}, {order:?}"
+            );
             expected.reverse();
         }
     }
@@ -171,21 +264,38 @@ impl Node {
         let repo = loop {
             match Repo::open(folder.path(), StoreOptions::default()) {
                 // After a restart, a thread may still be storing the records of a cancelled task.
-                Err(StoreError::Locked { .. }) if began.elapsed() < LIMIT => tokio::task::yield_now().await,
+                Err(StoreError::Locked { .. }) if began.elapsed() < LIMIT => {
+                    tokio::task::yield_now().await
+                }
                 opened => break opened.unwrap(),
             }
         };
         let mut options = NetOptions::new(repo.keypair().clone());
         options.kad_protocol = "/metadata/kad/1.0.0".into();
-        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
+        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
+            .await
+            .unwrap();
         let metadata = Metadata::new(repo);
-        tasks.spawn("metadata", sync::run(space.into(), metadata.clone(), net.clone(), Arc::new(Open)));
-        Node { metadata, net, tasks, folder }
+        tasks.spawn(
+            "metadata",
+            sync::run(space.into(), metadata.clone(), net.clone(), Arc::new(Open)),
+        );
+        Node {
+            metadata,
+            net,
+            tasks,
+            folder,
+        }
     }
 
     /// Stops the node and starts it again on its repo.
     pub async fn restart(self, space: &str) -> Node {
-        let Node { metadata, net, tasks, folder } = self;
+        let Node {
+            metadata,
+            net,
+            tasks,
+            folder,
+        } = self;
         assert!(tasks.shutdown(LIMIT).await);
         drop(net);
         metadata.inner.repo.close().await;
@@ -198,7 +308,11 @@ impl Node {
     }
 
     pub async fn connect(&self, other: &Node) {
-        self.net.peers().connect(other.net.peers().listen_addrs()[0].clone()).await.unwrap();
+        self.net
+            .peers()
+            .connect(other.net.peers().listen_addrs()[0].clone())
+            .await
+            .unwrap();
     }
 
     /// Waits until both have the same records.
@@ -234,9 +348,15 @@ async fn members_get_new_records_by_gossip_and_others_by_comparison() {
     let three = Node::start("space").await;
     three.connect(&one).await;
     three.agrees(&one).await;
-    assert_eq!(three.metadata.get(cid("two7")).await.unwrap()[0].author, author);
+    assert_eq!(
+        three.metadata.get(cid("two7")).await.unwrap()[0].author,
+        author
+    );
     // An old copy of what was removed does not bring it back.
-    let old = Entry { stamp: Stamp::default(), ..removed[0].clone() };
+    let old = Entry {
+        stamp: Stamp::default(),
+        ..removed[0].clone()
+    };
     assert!(old.verify().is_err(), "the stamp is signed");
     for node in [one, three] {
         node.tasks.shutdown(LIMIT).await;
@@ -249,15 +369,28 @@ async fn a_lost_index_is_made_anew_from_the_records() {
     let folder = tempfile::tempdir().unwrap();
     let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
     let metadata = Metadata::new(repo.clone());
-    let records = (0..300).map(|n| (cid(&n.to_string()), Some(record(&n.to_string(), &["kept"], n))));
+    let records = (0..300).map(|n| {
+        (
+            cid(&n.to_string()),
+            Some(record(&n.to_string(), &["kept"], n)),
+        )
+    });
     metadata.put(records.collect()).await.unwrap();
     assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
     let kv = repo.open_kv(FILE).unwrap();
     // Also the totals and counts of version 2.
     let mut batch = crate::store::Batch::new();
     batch.put("meta", &b"indexed"[..], [1, 0, 0, 0, 1, 44]);
-    batch.put("meta", &b"totals"[..], [&[2], &cbor::to_vec(&metadata.totals().await.unwrap())[..]].concat());
-    batch.put("counts", repo.keypair().public().to_peer_id().to_bytes(), 300u64.to_be_bytes());
+    batch.put(
+        "meta",
+        &b"totals"[..],
+        [&[2], &cbor::to_vec(&metadata.totals().await.unwrap())[..]].concat(),
+    );
+    batch.put(
+        "counts",
+        repo.keypair().public().to_peer_id().to_bytes(),
+        300u64.to_be_bytes(),
+    );
     batch.clear("terms");
     kv.commit(batch, Durability::Immediate).unwrap();
     // The records are there, the rows that find them are not.
@@ -266,7 +399,15 @@ async fn a_lost_index_is_made_anew_from_the_records() {
     assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
     metadata.put_at(vec![(cid("1"), None)], 0).await.unwrap();
     assert_eq!(found(&metadata, "size<2").await, ["0"]);
-    assert_eq!(metadata.with(|store| store.ids()).await.unwrap().size().unwrap(), 300);
+    assert_eq!(
+        metadata
+            .with(|store| store.ids())
+            .await
+            .unwrap()
+            .size()
+            .unwrap(),
+        300
+    );
 }
 
 #[tokio::test]
@@ -274,37 +415,96 @@ async fn a_common_term_costs_no_more_than_the_results_and_every_word_is_found() 
     let folder = tempfile::tempdir().unwrap();
     let metadata = new(&folder);
     let words: Vec<String> = (0..2_000).map(|n| format!("w{n}")).collect();
-    let long = Record { description: Some(words.join(" ")), ..record("long", &[], 1) };
+    let long = Record {
+        description: Some(words.join(" ")),
+        ..record("long", &[], 1)
+    };
     let short = (0..600).map(|n| (cid(&n.to_string()), Some(record("short", &["common"], n))));
     metadata
-        .put(["a", "b", "c"].map(|name| (cid(name), Some(long.clone()))).into_iter().chain(short).collect())
+        .put(
+            ["a", "b", "c"]
+                .map(|name| (cid(name), Some(long.clone())))
+                .into_iter()
+                .chain(short)
+                .collect(),
+        )
         .await
         .unwrap();
     assert_eq!(found(&metadata, "w999").await, ["long"; 3]);
-    for text in ["tag=common time>7d", "tag=common size<300", "tag=none or short"] {
-        let found = metadata.find(Query { limit: 10, ..Query::parse(text, time::unix_ms()).unwrap() }).await.unwrap();
-        assert_eq!((found.entries.len(), found.compared), (10, 10), "{text} by {}", found.index);
+    for text in [
+        "tag=common time>7d",
+        "tag=common size<300",
+        "tag=none or short",
+    ] {
+        let found = metadata
+            .find(Query {
+                limit: 10,
+                ..Query::parse(text, time::unix_ms()).unwrap()
+            })
+            .await
+            .unwrap();
+        assert_eq!(
+            (found.entries.len(), found.compared),
+            (10, 10),
+            "{text} by {}",
+            found.index
+        );
     }
 }
 
 #[tokio::test]
 async fn one_author_cannot_fill_the_store() {
     let folder = tempfile::tempdir().unwrap();
-    let (metadata, flood, other) = (new(&folder), Keypair::generate_ed25519(), Keypair::generate_ed25519());
+    let (metadata, flood, other) = (
+        new(&folder),
+        Keypair::generate_ed25519(),
+        Keypair::generate_ed25519(),
+    );
     let sign = |key: &Keypair, n: usize| {
-        Entry::sign(key, cid(&n.to_string()), Stamp { ms: n as u64, count: 0 }, Some(record("x", &[], 1))).unwrap()
+        Entry::sign(
+            key,
+            cid(&n.to_string()),
+            Stamp {
+                ms: n as u64,
+                count: 0,
+            },
+            Some(record("x", &[], 1)),
+        )
+        .unwrap()
     };
     let mut entries: Vec<Entry> = (0..3_100).map(|n| sign(&flood, n)).collect();
     entries.push(sign(&other, 1));
     let authors = [&flood, &other].map(|key| (key.public().to_peer_id(), ByteBuf::from("writer")));
-    let stored = metadata.with(move |store| store.insert(entries, &authors, Durability::Lazy)).await.unwrap();
+    let stored = metadata
+        .with(move |store| store.insert(entries, &authors, Durability::Lazy))
+        .await
+        .unwrap();
     assert_eq!(stored, 3_001);
     // The newest were stored, and can still change.
-    let (newer, author) =
-        (Entry::sign(&flood, cid("700"), Stamp { ms: 4_000, count: 0 }, None).unwrap(), flood.public().to_peer_id());
+    let (newer, author) = (
+        Entry::sign(
+            &flood,
+            cid("700"),
+            Stamp {
+                ms: 4_000,
+                count: 0,
+            },
+            None,
+        )
+        .unwrap(),
+        flood.public().to_peer_id(),
+    );
     let authors = [(author, ByteBuf::from("writer"))];
-    let changed = metadata.with(move |store| store.insert(vec![newer], &authors, Durability::Lazy)).await;
-    assert_eq!((changed.unwrap(), metadata.get(cid("700")).await.unwrap().len()), (1, 0));
+    let changed = metadata
+        .with(move |store| store.insert(vec![newer], &authors, Durability::Lazy))
+        .await;
+    assert_eq!(
+        (
+            changed.unwrap(),
+            metadata.get(cid("700")).await.unwrap().len()
+        ),
+        (1, 0)
+    );
     assert!(matches!(metadata.sync().await, Err(MetadataError::Alone)));
 }
 
@@ -316,7 +516,13 @@ async fn forged_and_foreign_records_are_refused() {
     let mut heard = peer.net.gossip().subscribe(&topic, 8).await.unwrap();
     let now = time::unix_ms();
     let sign = |key: &Keypair, name: &str, ms| {
-        Entry::sign(key, cid(name), Stamp { ms, count: 0 }, Some(record(name, &[], 1))).unwrap()
+        Entry::sign(
+            key,
+            cid(name),
+            Stamp { ms, count: 0 },
+            Some(record(name, &[], 1)),
+        )
+        .unwrap()
     };
     let (writer, reader) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
     let mut forged = sign(&writer, "forged", now);
@@ -330,9 +536,19 @@ async fn forged_and_foreign_records_are_refused() {
         (good.clone(), "writer"),
     ] {
         let author = (entry.author, ByteBuf::from(credential));
-        let message = cbor::to_vec(&Message { v: 1, authors: vec![author], entries: vec![entry] });
+        let message = cbor::to_vec(&Message {
+            v: 1,
+            authors: vec![author],
+            entries: vec![entry],
+        });
         let began = time::now();
-        while peer.net.gossip().publish(&topic, message.clone()).await.is_err() {
+        while peer
+            .net
+            .gossip()
+            .publish(&topic, message.clone())
+            .await
+            .is_err()
+        {
             assert!(began.elapsed() < LIMIT, "the node listens to the topic");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

@@ -31,7 +31,10 @@ pub(crate) struct RecordPage {
 
 impl RecordPage {
     pub(crate) fn records(&self) -> u64 {
-        self.entries.iter().filter(|entry| entry.record.is_some()).count() as u64
+        self.entries
+            .iter()
+            .filter(|entry| entry.record.is_some())
+            .count() as u64
     }
 }
 
@@ -49,17 +52,30 @@ impl Metadata {
 
         let me = self.inner.repo.peer_id();
         let read = move |store: &Store| {
-            let mut rows = store.kv.scan(ENTRIES, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
-            let entries = rows.iter().map(|(_, bytes)| decode(bytes)).collect::<Result<Vec<_>, _>>()?;
+            let mut rows =
+                store
+                    .kv
+                    .scan(ENTRIES, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
+            let entries = rows
+                .iter()
+                .map(|(_, bytes)| decode(bytes))
+                .collect::<Result<Vec<_>, _>>()?;
 
             let mut credentials = Vec::new();
             for author in BTreeSet::from_iter(entries.iter().map(|entry| entry.author)) {
-                let credential =
-                    if author == me { certificate.clone().map(ByteBuf::from) } else { store.credential(&author)? };
+                let credential = if author == me {
+                    certificate.clone().map(ByteBuf::from)
+                } else {
+                    store.credential(&author)?
+                };
                 credentials.extend(credential.map(|credential| (author, credential)));
             }
 
-            let page = RecordPage { entries, credentials, lone_author: certificate.is_none().then_some(me) };
+            let page = RecordPage {
+                entries,
+                credentials,
+                lone_author: certificate.is_none().then_some(me),
+            };
             Ok(rows.pop().map(|(last, _)| (page, last)))
         };
         self.on_own_thread(read).await
@@ -68,16 +84,28 @@ impl Metadata {
     /// Verifies a page and stores its entries durably, unless this node has newer ones.
     pub(crate) async fn import_page(&self, page: RecordPage) -> Result<(), MetadataError> {
         let key = self.inner.repo.keypair().clone();
-        let RecordPage { entries, mut credentials, lone_author } = page;
+        let RecordPage {
+            entries,
+            mut credentials,
+            lone_author,
+        } = page;
         let predecessor = lone_author.filter(|author| *author != self.inner.repo.peer_id());
         credentials.retain(|(_, credential)| credential.len() <= MAX_CREDENTIAL_BYTES);
 
         let write = move |store: &Store| {
             let mut verifier = Verifier::default();
-            entries.iter().try_for_each(|entry| verifier.verify(entry))?;
+            entries
+                .iter()
+                .try_for_each(|entry| verifier.verify(entry))?;
 
-            let (inherited, others) = entries.into_iter().partition(|entry| Some(entry.author) == predecessor);
-            store.insert(sign_as_own(store, &key, inherited)?, &[], Durability::Immediate)?;
+            let (inherited, others) = entries
+                .into_iter()
+                .partition(|entry| Some(entry.author) == predecessor);
+            store.insert(
+                sign_as_own(store, &key, inherited)?,
+                &[],
+                Durability::Immediate,
+            )?;
             store.insert(others, &credentials, Durability::Immediate)?;
             Ok(())
         };
@@ -86,11 +114,20 @@ impl Metadata {
 }
 
 /// Signs those entries anew, with their old times, about whose CIDs this node has no record of its own.
-fn sign_as_own(store: &Store, key: &Keypair, entries: Vec<Entry>) -> Result<Vec<Entry>, MetadataError> {
+fn sign_as_own(
+    store: &Store,
+    key: &Keypair,
+    entries: Vec<Entry>,
+) -> Result<Vec<Entry>, MetadataError> {
     let me = key.public().to_peer_id();
     let mut records = Vec::new();
     for entry in entries {
-        if entry.record.is_some() && store.get(&entry.cid)?.iter().all(|known| known.author != me) {
+        if entry.record.is_some()
+            && store
+                .get(&entry.cid)?
+                .iter()
+                .all(|known| known.author != me)
+        {
             records.push(((entry.cid, entry.record), entry.stamp));
         }
     }

@@ -40,9 +40,14 @@ impl Message {
     /// [`MetadataError::Protocol`].
     pub fn decode(bytes: &[u8]) -> Result<Self, MetadataError> {
         let wrong = |reason: String| MetadataError::Protocol { reason };
-        let message: Message = cbor::from_slice(bytes, MAX_MESSAGE_BYTES).map_err(|e| wrong(e.to_string()))?;
+        let message: Message =
+            cbor::from_slice(bytes, MAX_MESSAGE_BYTES).map_err(|e| wrong(e.to_string()))?;
         if message.v != 1 || message.entries.is_empty() {
-            return Err(wrong(format!("version {} with {} records", message.v, message.entries.len())));
+            return Err(wrong(format!(
+                "version {} with {} records",
+                message.v,
+                message.entries.len()
+            )));
         }
         Ok(message)
     }
@@ -57,14 +62,31 @@ impl Message {
     ) -> Result<Vec<Message>, MetadataError> {
         let mut out: Vec<(usize, Message)> = Vec::new();
         for entry in entries {
-            let Some(credential) = credential(&entry)? else { continue };
+            let Some(credential) = credential(&entry)? else {
+                continue;
+            };
             let (bytes, author_bytes) = (cbor::to_vec(&entry).len(), credential.len() + 64);
-            if out.last().is_none_or(|(size, _)| size + bytes + author_bytes > MAX_MESSAGE_BYTES - 64) {
-                out.push((0, Message { v: 1, ..Message::default() }));
+            if out
+                .last()
+                .is_none_or(|(size, _)| size + bytes + author_bytes > MAX_MESSAGE_BYTES - 64)
+            {
+                out.push((
+                    0,
+                    Message {
+                        v: 1,
+                        ..Message::default()
+                    },
+                ));
             }
-            let Some((size, message)) = out.last_mut() else { continue };
+            let Some((size, message)) = out.last_mut() else {
+                continue;
+            };
             *size += bytes;
-            if !message.authors.iter().any(|(author, _)| *author == entry.author) {
+            if !message
+                .authors
+                .iter()
+                .any(|(author, _)| *author == entry.author)
+            {
                 *size += author_bytes;
                 message.authors.push((entry.author, credential));
             }
@@ -112,12 +134,20 @@ mod tests {
         let hello = Frame::Hello {
             space: "b".repeat(53),
             credential,
-            totals: Totals { records: 1_000_000, removed: 1_000, digest: [0xff; 32], ..Totals::default() },
+            totals: Totals {
+                records: 1_000_000,
+                removed: 1_000,
+                digest: [0xff; 32],
+                ..Totals::default()
+            },
             vain: Some(vec![0xff; 32].into()),
         };
         let sketch = Frame::Sketch(Sketch::new(u64::MAX).to_bytes().into());
         let want = Frame::Want(vec![vec![0xff; 16].into(); 100]);
-        let bytes: usize = [&hello, &hello, &sketch, &want].iter().map(|frame| 4 + cbor::to_vec(frame).len()).sum();
+        let bytes: usize = [&hello, &hello, &sketch, &want]
+            .iter()
+            .map(|frame| 4 + cbor::to_vec(frame).len())
+            .sum();
         assert!(bytes < 12 * 1024, "{bytes}");
     }
 }

@@ -42,13 +42,21 @@ pub(super) struct Cache {
 
 impl Cache {
     pub fn new() -> Self {
-        Cache { slots: LruCache::sparse(MAX_NAMES), newest: LruCache::sparse(MAX_NAMES) }
+        Cache {
+            slots: LruCache::sparse(MAX_NAMES),
+            newest: LruCache::sparse(MAX_NAMES),
+        }
     }
 
     /// The slot of a name; a new one unless its lookup runs or its entry is still good.
     pub fn slot(&mut self, name: &Name, reach: Reach, held: &Option<Bytes>, now: Duration) -> Slot {
-        let slot = self.slots.get_or_insert_mut((name.clone(), reach), Slot::default);
-        if slot.get().is_some_and(|entry| entry.until <= now || entry.held != *held) {
+        let slot = self
+            .slots
+            .get_or_insert_mut((name.clone(), reach), Slot::default);
+        if slot
+            .get()
+            .is_some_and(|entry| entry.until <= now || entry.held != *held)
+        {
             *slot = Slot::default();
         }
         slot.clone()
@@ -63,7 +71,8 @@ impl Cache {
 
     /// Notes a verified record; returns the newest of the name that has not expired.
     pub fn newest(&mut self, name: PeerId, record: Option<Record>, now_ms: u64) -> Option<Record> {
-        let valid = |record: Option<Record>| record.filter(|record| !record.remaining(now_ms).is_zero());
+        let valid =
+            |record: Option<Record>| record.filter(|record| !record.remaining(now_ms).is_zero());
         let best = newest([self.newest.pop(&name), record].map(valid))?;
         self.newest.put(name, best.clone());
         Some(best)

@@ -25,15 +25,24 @@ impl Dns {
 
     /// The path of a domain, and its TTL.
     pub async fn link(&self, domain: &Name) -> Result<(ContentPath, Duration), NameError> {
-        let failed = |kind, what: &str| NameError::unresolved(domain, kind, format!("_dnslink.{domain} {what}"));
+        let failed = |kind, what: &str| {
+            NameError::unresolved(domain, kind, format!("_dnslink.{domain} {what}"))
+        };
         let lookup = async {
             // The last dot keeps the system's search domains out.
-            self.resolver()?.txt_lookup(format!("_dnslink.{domain}.").as_str()).await
+            self.resolver()?
+                .txt_lookup(format!("_dnslink.{domain}.").as_str())
+                .await
         };
         let answers = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(lookup)) => lookup.answers().to_vec(),
             Ok(Err(error)) if error.is_no_records_found() => Vec::new(),
-            Ok(Err(error)) => return Err(failed(Kind::Offline, &format!("cannot be looked up in DNS: {error}"))),
+            Ok(Err(error)) => {
+                return Err(failed(
+                    Kind::Offline,
+                    &format!("cannot be looked up in DNS: {error}"),
+                ));
+            }
             Err(_) => return Err(unanswered(domain)),
         };
         let texts = answers.iter().filter_map(|record| match &record.data {
@@ -41,7 +50,8 @@ impl Dns {
             RData::TXT(text) => Some(text.txt_data.concat()),
             _ => None,
         });
-        let path = choose(texts).ok_or_else(|| failed(Kind::NotFound, "has no valid TXT record dnslink=/ipfs/CID"))?;
+        let path = choose(texts)
+            .ok_or_else(|| failed(Kind::NotFound, "has no valid TXT record dnslink=/ipfs/CID"))?;
         let ttl = answers.iter().map(|record| record.ttl).min().unwrap_or(0);
         Ok((path, Duration::from_secs(ttl.into())))
     }
@@ -50,7 +60,10 @@ impl Dns {
     fn resolver(&self) -> Result<TokioResolver, NetError> {
         let server = |address: &SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
-            server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+            server
+                .connections
+                .iter_mut()
+                .for_each(|connection| connection.port = address.port());
             server
         };
         let config = ResolverConfig::from_name_servers(self.servers.iter().map(server).collect());
@@ -65,12 +78,15 @@ impl Dns {
 }
 
 pub(super) fn unanswered(domain: &Name) -> NameError {
-    let reason = format!("_dnslink.{domain} got no answer from DNS; see the setting names.dns_servers");
+    let reason =
+        format!("_dnslink.{domain} got no answer from DNS; see the setting names.dns_servers");
     NameError::unresolved(domain, Kind::Timeout, reason)
 }
 
 /// The link among TXT records. Of several, the first in sorted order counts: DNS servers shuffle them.
 pub(super) fn choose(texts: impl Iterator<Item = Vec<u8>>) -> Option<ContentPath> {
-    let link = |text: Vec<u8>| ContentPath::parse(str::from_utf8(&text).ok()?.strip_prefix("dnslink=")?.trim()).ok();
+    let link = |text: Vec<u8>| {
+        ContentPath::parse(str::from_utf8(&text).ok()?.strip_prefix("dnslink=")?.trim()).ok()
+    };
     texts.filter_map(link).min_by_key(ToString::to_string)
 }

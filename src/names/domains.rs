@@ -57,7 +57,10 @@ struct LastLink {
 impl Domains {
     pub fn new(dns: Dns, tasks: Tasks) -> Arc<Self> {
         let permits = || Arc::new(Semaphore::new(MAX_LOOKUPS));
-        let links = Mutex::new(Links { reserved: HashMap::new(), others: LruCache::sparse(MAX_LINKS) });
+        let links = Mutex::new(Links {
+            reserved: HashMap::new(),
+            others: LruCache::sparse(MAX_LINKS),
+        });
         Arc::new(Domains {
             dns,
             tasks,
@@ -74,13 +77,17 @@ impl Domains {
 
     pub fn last_link(&self, domain: &Name) -> Option<ContentPath> {
         let Links { reserved, others } = &mut *lock(&self.links);
-        let last = reserved.get(domain).map_or_else(|| others.get(domain), Option::as_ref)?;
+        let last = reserved
+            .get(domain)
+            .map_or_else(|| others.get(domain), Option::as_ref)?;
         (last.until > time::since_boot()).then(|| last.path.clone())
     }
 
     /// The link in DNS, or else the last one, unless DNS says that there is none.
     pub async fn link(self: &Arc<Self>, domain: &Name) -> Result<Link, NameError> {
-        let Some(stale) = self.last_link(domain) else { return self.fresh_link(domain).await };
+        let Some(stale) = self.last_link(domain) else {
+            return self.fresh_link(domain).await;
+        };
         match timeout(REFRESH_TIMEOUT, self.fresh_link(domain)).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) if error.kind() == Kind::NotFound => Err(error),
@@ -103,7 +110,9 @@ impl Domains {
             });
             result.await.unwrap_or(Err(NameError::Stopped))
         };
-        timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Err(dnslink::unanswered(domain)))
+        timeout(LOOKUP_TIMEOUT, lookup)
+            .await
+            .unwrap_or_else(|_| Err(dnslink::unanswered(domain)))
     }
 
     fn permits(&self, domain: &Name) -> Arc<Semaphore> {
@@ -120,7 +129,10 @@ impl Domains {
     fn remember(&self, domain: Name, found: &Result<Link, NameError>) {
         let Links { reserved, others } = &mut *lock(&self.links);
         let last = match found {
-            Ok((path, ttl)) => Some(LastLink { path: path.clone(), until: time::since_boot() + *ttl + MAX_STALE }),
+            Ok((path, ttl)) => Some(LastLink {
+                path: path.clone(),
+                until: time::since_boot() + *ttl + MAX_STALE,
+            }),
             Err(error) if error.kind() == Kind::NotFound => None,
             Err(error) => {
                 if matches!(reserved.get(&domain), Some(Some(_))) {

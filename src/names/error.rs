@@ -12,17 +12,25 @@ use crate::{
 /// Why a name was not resolved or published, or a key not changed. Clients match the words that Kubo has too.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NameError {
-    #[error("{text:?} is no name: give a key's ID (k51…, see 'ipfs-kit key list -l') or a domain with a DNSLink")]
+    #[error(
+        "{text:?} is no name: give a key's ID (k51…, see 'ipfs-kit key list -l') or a domain with a DNSLink"
+    )]
     BadName { text: String },
     #[error(transparent)]
     Path(Arc<DagError>),
     #[error("could not resolve name /ipns/{name}: {reason}")]
-    Unresolved { name: Box<Name>, kind: Kind, reason: String },
+    Unresolved {
+        name: Box<Name>,
+        kind: Kind,
+        reason: String,
+    },
     #[error("invalid IPNS record: {0}")]
     Record(#[from] RecordError),
     #[error("the name has a newer record, with sequence number {current}; this one has {offered}")]
     Superseded { current: u64, offered: u64 },
-    #[error("this node keeps the records of {limit} names already; each is dropped when it expires")]
+    #[error(
+        "this node keeps the records of {limit} names already; each is dropped when it expires"
+    )]
     TooManyRecords { limit: usize },
     #[error("no key named {name} was found; 'ipfs-kit key list' shows the keys")]
     NoKey { name: String },
@@ -42,11 +50,17 @@ pub enum NameError {
 
 impl NameError {
     pub(super) fn unresolved(name: &Name, kind: Kind, reason: impl Into<String>) -> Self {
-        NameError::Unresolved { name: Box::new(name.clone()), kind, reason: reason.into() }
+        NameError::Unresolved {
+            name: Box::new(name.clone()),
+            kind,
+            reason: reason.into(),
+        }
     }
 
     pub(super) fn invalid(reason: impl Into<String>) -> Self {
-        NameError::Invalid { reason: reason.into() }
+        NameError::Invalid {
+            reason: reason.into(),
+        }
     }
 }
 
@@ -66,7 +80,9 @@ impl HasKind for NameError {
     fn kind(&self) -> Kind {
         use NameError::*;
         match self {
-            BadName { .. } | Record(_) | OwnKey { .. } | BadKey { .. } | Invalid { .. } => Kind::Invalid,
+            BadName { .. } | Record(_) | OwnKey { .. } | BadKey { .. } | Invalid { .. } => {
+                Kind::Invalid
+            }
             Superseded { .. } | KeyExists { .. } => Kind::Conflict,
             TooManyRecords { .. } => Kind::Busy,
             NoKey { .. } => Kind::NotFound,

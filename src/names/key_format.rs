@@ -31,7 +31,9 @@ const SECP256K1: i32 = 2;
 const ECDSA: i32 = 3;
 
 fn bad(reason: impl ToString) -> NameError {
-    NameError::BadKey { reason: reason.to_string() }
+    NameError::BadKey {
+        reason: reason.to_string(),
+    }
 }
 
 /// Reads a key file in either format; returns the key as protobuf.
@@ -41,7 +43,11 @@ pub(super) fn read(file: &[u8]) -> Result<Vec<u8>, NameError> {
     }
     // Windows' shells write text as UTF-16 with a byte order mark.
     let (text, ..) = encoding_rs::UTF_8.decode(file);
-    let encoded = if text.contains("-----BEGIN") { from_pem(&text)? } else { file.to_vec() };
+    let encoded = if text.contains("-----BEGIN") {
+        from_pem(&text)?
+    } else {
+        file.to_vec()
+    };
     decode(&encoded).map(|_| encoded)
 }
 
@@ -56,13 +62,21 @@ pub(super) fn encode(key: &Keypair) -> Result<Vec<u8>, NameError> {
 
 fn from_pem(text: &str) -> Result<Vec<u8>, NameError> {
     // The parser takes an empty line for the end of headers. Its errors may quote the key.
-    let lines: Vec<&str> = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).collect();
+    let lines: Vec<&str> = text
+        .split(['\r', '\n'])
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
     let blocks = pem::parse_many(lines.join("\n")).map_err(|_| bad("its PEM text is damaged"))?;
-    match blocks.iter().filter(|block| block.tag() == PEM_TAG).collect::<Vec<_>>()[..] {
+    match blocks
+        .iter()
+        .filter(|block| block.tag() == PEM_TAG)
+        .collect::<Vec<_>>()[..]
+    {
         [block] => from_pkcs8(block.contents()),
-        [] => {
-            Err(bad("it has no whole block 'PRIVATE KEY'; 'openssl pkey -in FILE' decrypts and converts other kinds"))
-        }
+        [] => Err(bad(
+            "it has no whole block 'PRIVATE KEY'; 'openssl pkey -in FILE' decrypts and converts other kinds",
+        )),
         _ => Err(bad("the file has several keys; import them one by one")),
     }
 }
@@ -72,7 +86,10 @@ pub(super) fn from_pkcs8(der: &[u8]) -> Result<Vec<u8>, NameError> {
         reader.read_sequence(|fields| {
             fields.next().read_u8()?;
             let algorithm = fields.next().read_sequence(|fields| {
-                Ok((fields.next().read_oid()?, fields.read_optional(|parameters| parameters.read_der())?))
+                Ok((
+                    fields.next().read_oid()?,
+                    fields.read_optional(|parameters| parameters.read_der())?,
+                ))
             })?;
             let secret = fields.next().read_bytes()?;
             // Attributes and the public key may follow.
@@ -83,18 +100,31 @@ pub(super) fn from_pkcs8(der: &[u8]) -> Result<Vec<u8>, NameError> {
     let malformed = |_| bad("it is not valid PKCS #8");
     let ((algorithm, parameters), mut data) = parsed.map_err(malformed)?;
     let curve = parameters.and_then(|der| yasna::parse_der(&der, |reader| reader.read_oid()).ok());
-    match (&algorithm.components()[..], curve.as_ref().map(|curve| &curve.components()[..])) {
+    match (
+        &algorithm.components()[..],
+        curve.as_ref().map(|curve| &curve.components()[..]),
+    ) {
         (OID_RSA, _) => Ok(PrivateKey { kind: RSA, data }.encode_to_vec()),
         (OID_ED25519, _) => {
             let seed = yasna::parse_der(&data, |reader| reader.read_bytes()).map_err(malformed)?;
             encode(&Keypair::ed25519_from_bytes(seed).map_err(bad)?)
         }
-        (OID_ELLIPTIC, Some(OID_SECP256K1)) => encode(&Keypair::secp256k1_from_der(&mut data).map_err(bad)?),
-        (OID_ELLIPTIC, Some(OID_P256)) => {
-            let key = decode(&PrivateKey { kind: ECDSA, data }.encode_to_vec())?.try_into_ecdsa().map_err(bad)?;
-            Ok(PrivateKey { kind: ECDSA, data: sec1(&key.secret().to_bytes(), OID_P256) }.encode_to_vec())
+        (OID_ELLIPTIC, Some(OID_SECP256K1)) => {
+            encode(&Keypair::secp256k1_from_der(&mut data).map_err(bad)?)
         }
-        _ => Err(bad("its algorithm is none of Ed25519, secp256k1, P-256 and RSA")),
+        (OID_ELLIPTIC, Some(OID_P256)) => {
+            let key = decode(&PrivateKey { kind: ECDSA, data }.encode_to_vec())?
+                .try_into_ecdsa()
+                .map_err(bad)?;
+            Ok(PrivateKey {
+                kind: ECDSA,
+                data: sec1(&key.secret().to_bytes(), OID_P256),
+            }
+            .encode_to_vec())
+        }
+        _ => Err(bad(
+            "its algorithm is none of Ed25519, secp256k1, P-256 and RSA",
+        )),
     }
 }
 
@@ -104,7 +134,9 @@ fn sec1(secret: &[u8], curve: &[u64]) -> Vec<u8> {
         writer.write_sequence(|fields| {
             fields.next().write_u8(1);
             fields.next().write_bytes(secret);
-            fields.next().write_tagged(Tag::context(0), |field| field.write_oid(&ObjectIdentifier::from_slice(curve)));
+            fields.next().write_tagged(Tag::context(0), |field| {
+                field.write_oid(&ObjectIdentifier::from_slice(curve))
+            });
         });
     })
 }
@@ -116,17 +148,29 @@ pub fn to_pem(encoded: &[u8]) -> Result<String, NameError> {
     let (algorithm, curve, secret) = match kind {
         RSA => (OID_RSA, None, data),
         // The seed, without the public key after it.
-        ED25519 => (OID_ED25519, None, yasna::construct_der(|writer| writer.write_bytes(&data[..32]))),
-        SECP256K1 => (OID_ELLIPTIC, Some(OID_SECP256K1), sec1(&data, OID_SECP256K1)),
+        ED25519 => (
+            OID_ED25519,
+            None,
+            yasna::construct_der(|writer| writer.write_bytes(&data[..32])),
+        ),
+        SECP256K1 => (
+            OID_ELLIPTIC,
+            Some(OID_SECP256K1),
+            sec1(&data, OID_SECP256K1),
+        ),
         _ => (OID_ELLIPTIC, Some(OID_P256), data),
     };
     let der = yasna::construct_der(|writer| {
         writer.write_sequence(|fields| {
             fields.next().write_u8(0);
             fields.next().write_sequence(|fields| {
-                fields.next().write_oid(&ObjectIdentifier::from_slice(algorithm));
+                fields
+                    .next()
+                    .write_oid(&ObjectIdentifier::from_slice(algorithm));
                 match curve {
-                    Some(curve) => fields.next().write_oid(&ObjectIdentifier::from_slice(curve)),
+                    Some(curve) => fields
+                        .next()
+                        .write_oid(&ObjectIdentifier::from_slice(curve)),
                     None if kind == RSA => fields.next().write_null(),
                     None => {}
                 }

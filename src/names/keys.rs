@@ -21,7 +21,10 @@ pub struct KeyInfo {
 
 impl KeyInfo {
     fn of(name: &str, key: &Keypair) -> Self {
-        KeyInfo { name: name.into(), id: key.public().to_peer_id() }
+        KeyInfo {
+            name: name.into(),
+            id: key.public().to_peer_id(),
+        }
     }
 }
 
@@ -32,7 +35,11 @@ pub struct Keyring {
 }
 
 fn refuse_own(name: &str, action: &'static str) -> Result<(), NameError> {
-    if name == OWN_KEY { Err(NameError::OwnKey { action }) } else { Ok(()) }
+    if name == OWN_KEY {
+        Err(NameError::OwnKey { action })
+    } else {
+        Ok(())
+    }
 }
 
 fn missing(name: &str) -> NameError {
@@ -61,7 +68,10 @@ fn generate(algorithm: &str, bits: Option<u32>) -> Result<Vec<u8>, NameError> {
         }
     };
     let der = rsa::KeyPair::generate(size).and_then(|key| key.as_der());
-    key_format::from_pkcs8(der.map_err(|_| NameError::invalid("no RSA key was found; try again"))?.as_ref())
+    key_format::from_pkcs8(
+        der.map_err(|_| NameError::invalid("no RSA key was found; try again"))?
+            .as_ref(),
+    )
 }
 
 impl Keyring {
@@ -78,7 +88,12 @@ impl Keyring {
     }
 
     /// Makes a key of the type `ed25519`, `secp256k1` or `rsa`; `bits` is for the last.
-    pub fn generate(&mut self, name: &str, algorithm: &str, bits: Option<u32>) -> Result<KeyInfo, NameError> {
+    pub fn generate(
+        &mut self,
+        name: &str,
+        algorithm: &str,
+        bits: Option<u32>,
+    ) -> Result<KeyInfo, NameError> {
         refuse_own(name, "create")?;
         self.import(name, &generate(algorithm, bits)?)
     }
@@ -94,7 +109,12 @@ impl Keyring {
     }
 
     /// Renames a key; also returns whether it has replaced another, which takes `force`.
-    pub fn rename(&mut self, from: &str, to: &str, force: bool) -> Result<(KeyInfo, bool), NameError> {
+    pub fn rename(
+        &mut self,
+        from: &str,
+        to: &str,
+        force: bool,
+    ) -> Result<(KeyInfo, bool), NameError> {
         refuse_own(from, "rename")?;
         refuse_own(to, "overwrite")?;
         let (_, key) = self.named(from)?;
@@ -116,7 +136,8 @@ impl Keyring {
                 keys.push(key);
             }
         }
-        keys.iter().try_for_each(|key| self.store.remove(&key.name))?;
+        keys.iter()
+            .try_for_each(|key| self.store.remove(&key.name))?;
         Ok(keys)
     }
 
@@ -124,21 +145,42 @@ impl Keyring {
     pub fn sign(&self, key: &str, message: &[u8]) -> Result<(KeyInfo, Vec<u8>), NameError> {
         let (info, key) = self.find(key)?;
         let signature = key.sign(&[MESSAGE_PREFIX, message].concat());
-        Ok((info, signature.map_err(|error| NameError::invalid(error.to_string()))?))
+        Ok((
+            info,
+            signature.map_err(|error| NameError::invalid(error.to_string()))?,
+        ))
     }
 
     /// Checks the signature of a message. `key` may be the ID of another node's key too.
-    pub fn verify(&self, key: &str, message: &[u8], signature: &[u8]) -> Result<(KeyInfo, bool), NameError> {
+    pub fn verify(
+        &self,
+        key: &str,
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(KeyInfo, bool), NameError> {
         let key = key.strip_prefix("/ipns/").unwrap_or(key);
         let (info, public) = match (self.find(key), Name::parse(key)) {
             (Ok((info, key)), _) => (info, key.public()),
             (Err(NameError::NoKey { .. }), Ok(Name::Key(id))) => {
-                let hashed = || NameError::invalid(format!("{key} is only the hash of a key; verify where the key is"));
-                (KeyInfo { name: String::new(), id }, key_within(&id).ok_or_else(hashed)?)
+                let hashed = || {
+                    NameError::invalid(format!(
+                        "{key} is only the hash of a key; verify where the key is"
+                    ))
+                };
+                (
+                    KeyInfo {
+                        name: String::new(),
+                        id,
+                    },
+                    key_within(&id).ok_or_else(hashed)?,
+                )
             }
             (Err(error), _) => return Err(error),
         };
-        Ok((info, public.verify(&[MESSAGE_PREFIX, message].concat(), signature)))
+        Ok((
+            info,
+            public.verify(&[MESSAGE_PREFIX, message].concat(), signature),
+        ))
     }
 
     /// A key by its name, or else by its ID.
@@ -152,16 +194,28 @@ impl Keyring {
     }
 
     /// A key by its ID. All keys are read unless it has the name `hint`.
-    pub(super) fn with_id(&self, id: PeerId, hint: &str) -> Result<Option<(KeyInfo, Keypair)>, NameError> {
+    pub(super) fn with_id(
+        &self,
+        id: PeerId,
+        hint: &str,
+    ) -> Result<Option<(KeyInfo, Keypair)>, NameError> {
         match self.named(hint) {
             Ok(found) if found.0.id == id => Ok(Some(found)),
-            _ => self.list()?.iter().find(|key| key.id == id).map(|key| self.named(&key.name)).transpose(),
+            _ => self
+                .list()?
+                .iter()
+                .find(|key| key.id == id)
+                .map(|key| self.named(&key.name))
+                .transpose(),
         }
     }
 
     fn named(&self, name: &str) -> Result<(KeyInfo, Keypair), NameError> {
-        let key =
-            if name == OWN_KEY { self.own.clone() } else { self.store.get(name)?.ok_or_else(|| missing(name))? };
+        let key = if name == OWN_KEY {
+            self.own.clone()
+        } else {
+            self.store.get(name)?.ok_or_else(|| missing(name))?
+        };
         Ok((KeyInfo::of(name, &key), key))
     }
 }
@@ -172,13 +226,23 @@ mod tests {
 
     fn keyring() -> (Keyring, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
-        (Keyring { own: Keypair::generate_ed25519(), store: Keys::of(folder.path()) }, folder)
+        (
+            Keyring {
+                own: Keypair::generate_ed25519(),
+                store: Keys::of(folder.path()),
+            },
+            folder,
+        )
     }
 
     #[test]
     fn every_type_of_key_signs_and_survives_both_formats() {
         let (mut keys, _folder) = keyring();
-        keys.import("p256", &key_format::encode(&Keypair::generate_ecdsa()).unwrap()).unwrap();
+        keys.import(
+            "p256",
+            &key_format::encode(&Keypair::generate_ecdsa()).unwrap(),
+        )
+        .unwrap();
         for algorithm in ["ed25519", "secp256k1", "rsa"] {
             keys.generate(algorithm, algorithm, None).unwrap();
         }
@@ -189,7 +253,10 @@ mod tests {
             let windows = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let (_, signature) = keys.sign(&id.to_string(), b"message").unwrap();
             for file in [protobuf, pem.into_bytes(), windows] {
-                assert!(keys.import("copy", &file[..file.len() / 2]).is_err(), "{name}");
+                assert!(
+                    keys.import("copy", &file[..file.len() / 2]).is_err(),
+                    "{name}"
+                );
                 assert_eq!(keys.import("copy", &file).unwrap().id, id, "{name}");
                 assert!(keys.verify("copy", b"message", &signature).unwrap().1);
                 assert!(!keys.verify("copy", b"massage", &signature).unwrap().1);
@@ -203,12 +270,25 @@ mod tests {
         let (mut keys, _folder) = keyring();
         let [a, _] = ["a", "b"].map(|name| keys.generate(name, "ed25519", None).unwrap());
         let before = keys.list().unwrap();
-        assert!(keys.generate("a", "ed25519", None).is_err() && keys.rename("a", "b", false).is_err());
-        assert!(keys.remove(&["a".into(), "typo".into()]).is_err() && keys.remove(&["self".into()]).is_err());
-        assert!(keys.rename("a", "self", true).is_err() && export_key(&keys.store, "self").is_err());
+        assert!(
+            keys.generate("a", "ed25519", None).is_err() && keys.rename("a", "b", false).is_err()
+        );
+        assert!(
+            keys.remove(&["a".into(), "typo".into()]).is_err()
+                && keys.remove(&["self".into()]).is_err()
+        );
+        assert!(
+            keys.rename("a", "self", true).is_err() && export_key(&keys.store, "self").is_err()
+        );
         assert!(!keys.rename("a", "a", true).unwrap().1);
         assert_eq!(keys.list().unwrap(), before);
         assert!(keys.rename("a", "b", true).unwrap().1);
-        assert_eq!(keys.list().unwrap()[1..], [KeyInfo { name: "b".into(), id: a.id }]);
+        assert_eq!(
+            keys.list().unwrap()[1..],
+            [KeyInfo {
+                name: "b".into(),
+                id: a.id
+            }]
+        );
     }
 }

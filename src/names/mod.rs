@@ -82,7 +82,10 @@ impl Names {
     /// With a network, it republishes the repo's records until `tasks` stop.
     pub fn start(repo: &Repo, net: Option<&Net>, options: NameOptions, tasks: &Tasks) -> Names {
         let inner = Inner {
-            keys: Mutex::new(Keyring { own: repo.keypair().clone(), store: Keys::of(repo.dir()) }),
+            keys: Mutex::new(Keyring {
+                own: repo.keypair().clone(),
+                store: Keys::of(repo.dir()),
+            }),
             table: Table::new(repo.state().clone()),
             schedule: Schedule::default(),
             cache: Mutex::new(Cache::new()),
@@ -93,9 +96,16 @@ impl Names {
             delegated: Mutex::default(),
             _repo: repo.clone(),
         };
-        let names = Names { inner: Arc::new(inner), reach: Reach::All, fresh: false };
+        let names = Names {
+            inner: Arc::new(inner),
+            reach: Reach::All,
+            fresh: false,
+        };
         if let Some(net) = net {
-            tasks.spawn("republishing names", service::run(names.clone(), net.peers().subscribe()));
+            tasks.spawn(
+                "republishing names",
+                service::run(names.clone(), net.peers().subscribe()),
+            );
         }
         names
     }
@@ -122,17 +132,26 @@ impl Names {
 
     /// A handle that asks neither the DHT nor routers. It still asks DNS.
     pub fn local(&self) -> Names {
-        Names { reach: Reach::Local, ..self.clone() }
+        Names {
+            reach: Reach::Local,
+            ..self.clone()
+        }
     }
 
     /// A handle for serving as a router: two nodes that delegate to each other must not pass a request back and forth.
     pub fn without_routers(&self) -> Names {
-        Names { reach: self.reach.min(Reach::Dht), ..self.clone() }
+        Names {
+            reach: self.reach.min(Reach::Dht),
+            ..self.clone()
+        }
     }
 
     /// A handle that looks every name up anew, and waits for all answers.
     pub fn fresh(&self) -> Names {
-        Names { fresh: true, ..self.clone() }
+        Names {
+            fresh: true,
+            ..self.clone()
+        }
     }
 
     /// Runs `work` with the keys, alone and on a thread that may block.

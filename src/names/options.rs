@@ -24,7 +24,11 @@ pub struct NameOptions {
 
 impl Default for NameOptions {
     fn default() -> Self {
-        NameOptions { dns_servers: Vec::new(), fixed: HashMap::new(), max_ttl: DEFAULT_MAX_TTL }
+        NameOptions {
+            dns_servers: Vec::new(),
+            fixed: HashMap::new(),
+            max_ttl: DEFAULT_MAX_TTL,
+        }
     }
 }
 
@@ -36,7 +40,10 @@ impl NameOptions {
             let (name, path) = pair.split_once(':').ok_or_else(malformed)?;
             Ok((Name::parse(name.trim())?, ContentPath::parse(path.trim())?))
         };
-        text.split(',').filter(|pair| !pair.trim().is_empty()).map(entry).collect()
+        text.split(',')
+            .filter(|pair| !pair.trim().is_empty())
+            .map(entry)
+            .collect()
     }
 }
 
@@ -58,17 +65,25 @@ impl PublishOptions {
     pub(super) fn times(&self) -> Result<(Duration, Duration), NameError> {
         let lifetime = self.lifetime.unwrap_or(DEFAULT_LIFETIME);
         if !(MIN_LIFETIME..=MAX_LIFETIME).contains(&lifetime) {
-            return Err(NameError::invalid("the lifetime must be between one second and 200 years"));
+            return Err(NameError::invalid(
+                "the lifetime must be between one second and 200 years",
+            ));
         }
         match self.ttl.unwrap_or(DEFAULT_TTL.min(lifetime)) {
             ttl if ttl <= lifetime => Ok((lifetime, ttl)),
-            ttl => Err(NameError::invalid(format!("ttl ({ttl:?}) must not be greater than lifetime ({lifetime:?})"))),
+            ttl => Err(NameError::invalid(format!(
+                "ttl ({ttl:?}) must not be greater than lifetime ({lifetime:?})"
+            ))),
         }
     }
 
     /// The sequence number after `current`. It is at least the time, so it rises even when a restored repo has
     /// forgotten its latest records and no peer can tell.
-    pub(super) fn sequence_after(&self, current: Option<u64>, now_ms: u64) -> Result<u64, NameError> {
+    pub(super) fn sequence_after(
+        &self,
+        current: Option<u64>,
+        now_ms: u64,
+    ) -> Result<u64, NameError> {
         let next = current.map_or(0, |current| current.saturating_add(1));
         let offered = self.sequence.unwrap_or(next.max(now_ms));
         match current {
@@ -84,7 +99,13 @@ mod tests {
 
     #[test]
     fn sequence_numbers_rise_whatever_the_clock_says() {
-        let after = |sequence, current| PublishOptions { sequence, ..Default::default() }.sequence_after(current, 100);
+        let after = |sequence, current| {
+            PublishOptions {
+                sequence,
+                ..Default::default()
+            }
+            .sequence_after(current, 100)
+        };
         assert_eq!(
             [None, Some(7), Some(100), Some(500)].map(|current| after(None, current).unwrap()),
             [100, 100, 101, 501]
@@ -96,7 +117,14 @@ mod tests {
     #[test]
     fn the_ttl_stays_within_the_lifetime() {
         let minute = Duration::from_secs(60);
-        let times = |lifetime, ttl| PublishOptions { lifetime: Some(lifetime), ttl, ..Default::default() }.times();
+        let times = |lifetime, ttl| {
+            PublishOptions {
+                lifetime: Some(lifetime),
+                ttl,
+                ..Default::default()
+            }
+            .times()
+        };
         assert_eq!(times(minute, None).unwrap(), (minute, minute));
         assert!(times(minute, Some(2 * minute)).is_err());
         assert!(times(Duration::ZERO, None).is_err() && times(Duration::MAX, None).is_err());

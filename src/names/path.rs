@@ -33,23 +33,33 @@ impl Name {
             _ if text.contains('.') => domain(text).map(Name::Domain),
             _ => cids::peer_named(text).map(Name::Key),
         };
-        name.ok_or_else(|| NameError::BadName { text: text.chars().take(80).collect() })
+        name.ok_or_else(|| NameError::BadName {
+            text: text.chars().take(80).collect(),
+        })
     }
 }
 
 fn domain(text: &str) -> Option<String> {
-    let url::Host::Domain(ascii) = url::Host::parse(text.strip_suffix('.').unwrap_or(text)).ok()? else { return None };
+    let url::Host::Domain(ascii) = url::Host::parse(text.strip_suffix('.').unwrap_or(text)).ok()?
+    else {
+        return None;
+    };
     let is_label = |label: &str| {
         (1..=MAX_LABEL_BYTES).contains(&label.len())
-            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
-    (ascii.len() <= MAX_DOMAIN_BYTES && ascii.contains('.') && ascii.split('.').all(is_label)).then_some(ascii)
+    (ascii.len() <= MAX_DOMAIN_BYTES && ascii.contains('.') && ascii.split('.').all(is_label))
+        .then_some(ascii)
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Name::Key(id) => f.write_str(&cids::of_peer(id, Base::Base36Lower).unwrap_or_else(|| id.to_string())),
+            Name::Key(id) => {
+                f.write_str(&cids::of_peer(id, Base::Base36Lower).unwrap_or_else(|| id.to_string()))
+            }
             Name::Domain(domain) => f.write_str(domain),
         }
     }
@@ -70,7 +80,9 @@ pub struct ContentPath {
 }
 
 fn after_prefix(text: &str) -> Option<&str> {
-    ["/ipns/", "ipns://", "ipns:"].iter().find_map(|prefix| text.strip_prefix(prefix))
+    ["/ipns/", "ipns://", "ipns:"]
+        .iter()
+        .find_map(|prefix| text.strip_prefix(prefix))
 }
 
 impl ContentPath {
@@ -80,13 +92,19 @@ impl ContentPath {
             return Self::parse_named(text);
         }
         let DagPath { root, segments } = DagPath::parse(text)?;
-        Ok(ContentPath { root: Root::Cid(root), segments })
+        Ok(ContentPath {
+            root: Root::Cid(root),
+            segments,
+        })
     }
 
     /// Reads a path below a name; the prefix may be missing.
     pub fn parse_named(text: &str) -> Result<Self, NameError> {
         let (name, segments) = DagPath::split(text, after_prefix(text).unwrap_or(text))?;
-        Ok(ContentPath { root: Root::Name(Name::parse(name)?), segments })
+        Ok(ContentPath {
+            root: Root::Name(Name::parse(name)?),
+            segments,
+        })
     }
 
     /// Whether the text begins as the path of a name does.
@@ -96,7 +114,9 @@ impl ContentPath {
 
     /// The last part of a path as it was typed: the name for a copy of its content.
     pub fn file_name(text: &str) -> &str {
-        let mut parts = after_prefix(text).unwrap_or_else(|| DagPath::bare(text)).rsplit('/');
+        let mut parts = after_prefix(text)
+            .unwrap_or_else(|| DagPath::bare(text))
+            .rsplit('/');
         parts.find(|part| !part.is_empty()).unwrap_or_default()
     }
 
@@ -116,7 +136,9 @@ impl fmt::Display for ContentPath {
             Root::Cid(cid) => write!(f, "/ipfs/{cid}")?,
             Root::Name(name) => write!(f, "/ipns/{name}")?,
         }
-        self.segments.iter().try_for_each(|segment| write!(f, "/{segment}"))
+        self.segments
+            .iter()
+            .try_for_each(|segment| write!(f, "/{segment}"))
     }
 }
 
@@ -132,8 +154,14 @@ mod tests {
         assert!(key.starts_with("/ipns/k51"), "{key}");
         for (text, canonical) in [
             (format!("/ipns/{id}/").as_str(), key.as_str()),
-            (&format!("ipns://{}", cids::of_peer(&id, Base::Base32Lower).unwrap()), &key),
-            ("ipns://Docs.Example.ORG.//A b/", "/ipns/docs.example.org/A b"),
+            (
+                &format!("ipns://{}", cids::of_peer(&id, Base::Base32Lower).unwrap()),
+                &key,
+            ),
+            (
+                "ipns://Docs.Example.ORG.//A b/",
+                "/ipns/docs.example.org/A b",
+            ),
             ("/ipns/bücher.example", "/ipns/xn--bcher-kva.example"),
             ("ipfs://bafkqaaa/x", "/ipfs/bafkqaaa/x"),
         ] {
@@ -144,8 +172,22 @@ mod tests {
     #[test]
     fn what_is_neither_key_nor_domain_is_refused() {
         let long = format!("{}.org", "a".repeat(64));
-        for name in ["", "site", "site.", "bafkqaaa", "10.0.0.1", "a..b", "a b.org", "a.org:80", "a.org/../b", &long] {
-            assert!(ContentPath::parse(&format!("/ipns/{name}")).is_err(), "{name}");
+        for name in [
+            "",
+            "site",
+            "site.",
+            "bafkqaaa",
+            "10.0.0.1",
+            "a..b",
+            "a b.org",
+            "a.org:80",
+            "a.org/../b",
+            &long,
+        ] {
+            assert!(
+                ContentPath::parse(&format!("/ipns/{name}")).is_err(),
+                "{name}"
+            );
         }
     }
 }

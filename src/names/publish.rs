@@ -37,7 +37,10 @@ fn check_replaces(offered: &Record, current: Option<&Record>) -> Result<(), Name
             || (current.version() == offered.version() && current.value() != offered.value())
     };
     match current.filter(conflicts) {
-        Some(current) => Err(NameError::Superseded { current: current.sequence(), offered: offered.sequence() }),
+        Some(current) => Err(NameError::Superseded {
+            current: current.sequence(),
+            offered: offered.sequence(),
+        }),
         None => Ok(()),
     }
 }
@@ -59,10 +62,23 @@ impl Names {
         let elsewhere = self.current(info.id).await?.map(|record| record.sequence());
         let sign = move |old: Option<Row>| {
             let now_ms = time::unix_ms();
-            let sequence = options.sequence_after(elsewhere.max(old.map(|row| row.record.sequence())), now_ms)?;
+            let sequence = options
+                .sequence_after(elsewhere.max(old.map(|row| row.record.sequence())), now_ms)?;
             let expires = expiry(now_ms, lifetime);
-            let draft = Draft { value: value.as_bytes(), sequence, expires, ttl, v1: !options.v2_only };
-            Ok(Row { record: Record::sign(&key, draft)?, renewal: Some(Renewal { key: info.name, lifetime }) })
+            let draft = Draft {
+                value: value.as_bytes(),
+                sequence,
+                expires,
+                ttl,
+                v1: !options.v2_only,
+            };
+            Ok(Row {
+                record: Record::sign(&key, draft)?,
+                renewal: Some(Renewal {
+                    key: info.name,
+                    lifetime,
+                }),
+            })
         };
         self.store_and_spread(info.id, sign).await
     }
@@ -77,7 +93,10 @@ impl Names {
                 return Err(NameError::TooManyRecords { limit: MAX_KEPT });
             }
             check_replaces(&record, old.as_ref().map(|row| &row.record))?;
-            Ok(Row { record, renewal: old.and_then(|row| row.renewal) })
+            Ok(Row {
+                record,
+                renewal: old.and_then(|row| row.renewal),
+            })
         };
         self.store_and_spread(name, replace).await
     }
@@ -119,7 +138,11 @@ impl Names {
         let record = stored.await?;
         let copies = self.spread(name, &record).await;
         self.inner.schedule.note_copies(name, copies);
-        Ok(Published { name, record, copies })
+        Ok(Published {
+            name,
+            record,
+            copies,
+        })
     }
 
     pub(super) async fn spread(&self, name: PeerId, record: &Record) -> Copies {

@@ -36,7 +36,11 @@ pub struct Resolved {
 impl Names {
     /// Follows a name, and the names that it points to, to content.
     pub async fn resolve(&self, name: &Name) -> Result<Resolved, NameError> {
-        self.follow(ContentPath { root: Root::Name(name.clone()), segments: Vec::new() }).await
+        self.follow(ContentPath {
+            root: Root::Name(name.clone()),
+            segments: Vec::new(),
+        })
+        .await
     }
 
     /// Reads a path in any spelling, and resolves its name if it has one.
@@ -50,12 +54,21 @@ impl Names {
         loop {
             let name = match &path.root {
                 Root::Cid(root) => {
-                    return Ok(Resolved { path: DagPath { root: *root, segments: path.segments }, ttl, via });
+                    return Ok(Resolved {
+                        path: DagPath {
+                            root: *root,
+                            segments: path.segments,
+                        },
+                        ttl,
+                        via,
+                    });
                 }
                 Root::Name(name) => name.clone(),
             };
             if via.len() == MAX_DEPTH || via.contains(&name) {
-                let reason = format!("recursion limit exceeded: its names form a circle, or are over {MAX_DEPTH}");
+                let reason = format!(
+                    "recursion limit exceeded: its names form a circle, or are over {MAX_DEPTH}"
+                );
                 return Err(NameError::unresolved(&via[0], Kind::Invalid, reason));
             }
             via.push(name);
@@ -65,16 +78,25 @@ impl Names {
     }
 
     /// Replaces the name of a path by what it stands for, which may be another name; also returns the remaining TTL.
-    pub async fn step(&self, path: ContentPath) -> Result<(ContentPath, Option<Duration>), NameError> {
-        let Root::Name(name) = &path.root else { return Ok((path, None)) };
+    pub async fn step(
+        &self,
+        path: ContentPath,
+    ) -> Result<(ContentPath, Option<Duration>), NameError> {
+        let Root::Name(name) = &path.root else {
+            return Ok((path, None));
+        };
         let (mut next, ttl) = match self.inner.fixed.get(name) {
             Some(fixed) => (fixed.clone(), None),
             None => {
                 let Entry { target, until, .. } = self.entry(name).await;
-                let no_path = || NameError::unresolved(name, Kind::Corrupt, "the value of its record is no path");
+                let no_path = || {
+                    NameError::unresolved(name, Kind::Corrupt, "the value of its record is no path")
+                };
                 let next = match target? {
                     Target::Link(path) => path,
-                    Target::Record(record) => ContentPath::of_record(&record).ok_or_else(no_path)?,
+                    Target::Record(record) => {
+                        ContentPath::of_record(&record).ok_or_else(no_path)?
+                    }
                 };
                 (next, Some(until.saturating_sub(time::since_boot())))
             }
@@ -95,7 +117,11 @@ impl Names {
         if self.fresh {
             lock(&self.inner.cache).forget(name);
         }
-        let held = if let Name::Key(id) = name { self.held(*id) } else { None };
+        let held = if let Name::Key(id) = name {
+            self.held(*id)
+        } else {
+            None
+        };
         let slot = lock(&self.inner.cache).slot(name, self.reach, &held, time::since_boot());
         slot.get_or_init(|| self.look_up(name, held)).await.clone()
     }
@@ -118,41 +144,82 @@ impl Names {
                 },
             };
             // The failure of `--nocache` must not hide a stale link from other callers.
-            let ttl = if self.fresh && target.is_err() { Duration::ZERO } else { ttl };
-            Entry { target, until: time::since_boot() + ttl.min(self.max_ttl()), held }
+            let ttl = if self.fresh && target.is_err() {
+                Duration::ZERO
+            } else {
+                ttl
+            };
+            Entry {
+                target,
+                until: time::since_boot() + ttl.min(self.max_ttl()),
+                held,
+            }
         }
         .boxed()
     }
 
     async fn find_link(&self, domain: &Name) -> Result<(ContentPath, Duration), NameError> {
         let domains = &self.inner.domains;
-        if self.fresh { domains.fresh_link(domain).await } else { domains.link(domain).await }
+        if self.fresh {
+            domains.fresh_link(domain).await
+        } else {
+            domains.link(domain).await
+        }
     }
 
     async fn find_record(&self, name: PeerId) -> Result<Record, NameError> {
-        let row = self.inner.table.get(name)?.filter(|row| !row.has_expired(time::unix_ms()));
+        let row = self
+            .inner
+            .table
+            .get(name)?
+            .filter(|row| !row.has_expired(time::unix_ms()));
         let found = match self.routers() {
             Some(routers) if self.fresh => routers.get(name, ROUTING_LIMIT, ROUTING_LIMIT).await,
             // A stored record counts as the first answer. For another's name a walk of the DHT may finish, though.
-            Some(routers) if row.as_ref().is_some_and(|row| row.renewal.is_some() || routers.dht.is_alone()) => {
+            Some(routers)
+                if row
+                    .as_ref()
+                    .is_some_and(|row| row.renewal.is_some() || routers.dht.is_alone()) =>
+            {
                 routers.get(name, GRACE, GRACE).await
             }
             Some(routers) => routers.get(name, ROUTING_LIMIT, GRACE).await,
             None => Found::default(),
         };
         self.newest_known(name, found.newest)?.ok_or_else(|| {
-            let searched =
-                self.routers().as_ref().map_or("on this node, and the network was not asked", Routers::searched);
-            let (kind, when) = if found.timed_out { (Kind::Timeout, " in time") } else { (Kind::NotFound, "") };
-            NameError::unresolved(&Name::Key(name), kind, format!("no valid record was found{when} {searched}"))
+            let searched = self.routers().as_ref().map_or(
+                "on this node, and the network was not asked",
+                Routers::searched,
+            );
+            let (kind, when) = if found.timed_out {
+                (Kind::Timeout, " in time")
+            } else {
+                (Kind::NotFound, "")
+            };
+            NameError::unresolved(
+                &Name::Key(name),
+                kind,
+                format!("no valid record was found{when} {searched}"),
+            )
         })
     }
 
     /// The newest valid record among `found`, which is verified, and those on this node.
-    pub(super) fn newest_known(&self, name: PeerId, found: Option<Record>) -> Result<Option<Record>, NameError> {
+    pub(super) fn newest_known(
+        &self,
+        name: PeerId,
+        found: Option<Record>,
+    ) -> Result<Option<Record>, NameError> {
         let now_ms = time::unix_ms();
-        let kept = self.inner.table.get(name)?.filter(|row| !row.has_expired(now_ms)).map(|row| row.record);
-        let held = self.held(name).and_then(|bytes| Record::verified(&name, &bytes, now_ms).ok());
+        let kept = self
+            .inner
+            .table
+            .get(name)?
+            .filter(|row| !row.has_expired(now_ms))
+            .map(|row| row.record);
+        let held = self
+            .held(name)
+            .and_then(|bytes| Record::verified(&name, &bytes, now_ms).ok());
         Ok(lock(&self.inner.cache).newest(name, newest([found, held, kept]), now_ms))
     }
 

@@ -75,7 +75,17 @@ impl Routers {
         }
         // Alone, the DHT would end the wait for the routers with this node's own copy.
         if !self.dht.is_alone() {
-            pending.push(async { self.dht.get_value(&key).await.into_iter().map(Bytes::from).collect() }.boxed());
+            pending.push(
+                async {
+                    self.dht
+                        .get_value(&key)
+                        .await
+                        .into_iter()
+                        .map(Bytes::from)
+                        .collect()
+                }
+                .boxed(),
+            );
         }
         let (mut deadline, mut best) = (time::timer_now() + limit, None);
         while let Ok(Some(answers)) = timeout_at(deadline, pending.next()).await {
@@ -86,7 +96,10 @@ impl Routers {
                 deadline = deadline.min(time::timer_now() + grace);
             }
         }
-        Found { newest: best, timed_out: !pending.is_empty() }
+        Found {
+            newest: best,
+            timed_out: !pending.is_empty(),
+        }
     }
 
     /// Gives a record to all at once.
@@ -94,11 +107,20 @@ impl Routers {
         let key = dht_key(name);
         let mut puts = Vec::new();
         for router in &self.delegated {
-            puts.push(timeout(ROUTING_LIMIT, router.put(name, record.bytes().clone())));
+            puts.push(timeout(
+                ROUTING_LIMIT,
+                router.put(name, record.bytes().clone()),
+            ));
         }
-        let dht = timeout(ROUTING_LIMIT, self.dht.put_value(&key, record.bytes().to_vec()));
+        let dht = timeout(
+            ROUTING_LIMIT,
+            self.dht.put_value(&key, record.bytes().to_vec()),
+        );
         let (dht, routers) = tokio::join!(dht, join_all(puts));
-        Copies { dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0), routers: routers.into_iter().flatten().sum() }
+        Copies {
+            dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0),
+            routers: routers.into_iter().flatten().sum(),
+        }
     }
 
     /// Says where a lookup has searched.

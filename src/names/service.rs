@@ -36,14 +36,21 @@ pub(super) struct Schedule {
 
 /// A third of the lifetime: a record outlasts one failed attempt.
 fn longest_interval(row: &Row) -> Duration {
-    row.renewal.as_ref().map_or(LONGEST_INTERVAL, |renewal| (renewal.lifetime / 3).min(LONGEST_INTERVAL))
+    row.renewal.as_ref().map_or(LONGEST_INTERVAL, |renewal| {
+        (renewal.lifetime / 3).min(LONGEST_INTERVAL)
+    })
 }
 
 impl Turn {
     fn first(row: &Row) -> Self {
         let longest = longest_interval(row);
         let interval = FIRST_INTERVAL.min(longest);
-        Turn { due: time::since_boot() + interval, interval, longest, in_dht: false }
+        Turn {
+            due: time::since_boot() + interval,
+            interval,
+            longest,
+            in_dht: false,
+        }
     }
 }
 
@@ -59,7 +66,9 @@ impl Schedule {
     }
 
     pub fn note_copies(&self, name: PeerId, copies: Copies) {
-        lock(&self.turns).entry(name).and_modify(|turn| turn.in_dht = copies.dht_servers > 0);
+        lock(&self.turns)
+            .entry(name)
+            .and_modify(|turn| turn.in_dht = copies.dht_servers > 0);
     }
 
     /// Brings forward the names that have found no server yet.
@@ -76,7 +85,11 @@ impl Schedule {
             let now = time::since_boot();
             let wait = {
                 let mut turns = lock(&self.turns);
-                match turns.iter_mut().filter(|(name, _)| !running.contains(name)).min_by_key(|(_, turn)| turn.due) {
+                match turns
+                    .iter_mut()
+                    .filter(|(name, _)| !running.contains(name))
+                    .min_by_key(|(_, turn)| turn.due)
+                {
                     Some((name, turn)) if turn.due <= now => {
                         turn.interval = (2 * turn.interval).min(turn.longest);
                         turn.due = now + turn.interval;
@@ -97,7 +110,8 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
     if let Err(error) = names.blocking(schedule_stored).await {
         tracing::error!(%error, "the stored names cannot be read, and are not republished");
     }
-    let (schedule, mut running, mut pending) = (&names.inner.schedule, Vec::new(), FuturesUnordered::new());
+    let (schedule, mut running, mut pending) =
+        (&names.inner.schedule, Vec::new(), FuturesUnordered::new());
     loop {
         tokio::select! {
             name = schedule.next_due(&running), if running.len() < CONCURRENT_NAMES => {
@@ -123,7 +137,10 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
 fn schedule_stored(inner: &Inner) -> Result<(), NameError> {
     for name in inner.table.names()? {
         if let Some(row) = inner.table.get(name)? {
-            lock(&inner.schedule.turns).entry(name).or_insert(Turn { due: Duration::ZERO, ..Turn::first(&row) });
+            lock(&inner.schedule.turns).entry(name).or_insert(Turn {
+                due: Duration::ZERO,
+                ..Turn::first(&row)
+            });
         }
     }
     Ok(())
@@ -131,9 +148,16 @@ fn schedule_stored(inner: &Inner) -> Result<(), NameError> {
 
 async fn republish(names: &Names, name: PeerId) -> Result<(), NameError> {
     let current = names.current(name).await?;
-    let renewed = names.blocking(move |inner| inner.table.update(name, |row| renew(inner, name, row, current)));
+    let renewed = names.blocking(move |inner| {
+        inner
+            .table
+            .update(name, |row| renew(inner, name, row, current))
+    });
     if let Some(record) = renewed.await? {
-        names.inner.schedule.note_copies(name, names.spread(name, &record).await);
+        names
+            .inner
+            .schedule
+            .note_copies(name, names.spread(name, &record).await);
     }
     Ok(())
 }
@@ -158,8 +182,13 @@ pub(super) fn renew(
             && let Some((_, key)) = lock(&inner.keys).with_id(name, &renewal.key)?
         {
             let expires = expiry(now_ms, renewal.lifetime);
-            let draft =
-                Draft { value: old.value(), sequence: old.sequence(), expires, ttl: old.ttl(), v1: old.has_v1() };
+            let draft = Draft {
+                value: old.value(),
+                sequence: old.sequence(),
+                expires,
+                ttl: old.ttl(),
+                v1: old.has_v1(),
+            };
             row.record = Record::sign(&key, draft)?;
         }
         if !row.has_expired(now_ms) {

@@ -43,11 +43,17 @@ struct StoredRow {
 impl Row {
     pub fn decode(bytes: &[u8]) -> Option<Row> {
         let StoredRow { record, renewal } = cbor::from_slice(bytes, 2 * MAX_RECORD_BYTES).ok()?;
-        Some(Row { record: Record::decode(&record).ok()?, renewal })
+        Some(Row {
+            record: Record::decode(&record).ok()?,
+            renewal,
+        })
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        cbor::to_vec(&StoredRow { record: self.record.bytes().clone(), renewal: self.renewal.clone() })
+        cbor::to_vec(&StoredRow {
+            record: self.record.bytes().clone(),
+            renewal: self.renewal.clone(),
+        })
     }
 
     pub fn has_expired(&self, now_ms: u64) -> bool {
@@ -62,12 +68,17 @@ pub(super) struct Table {
 
 impl Table {
     pub fn new(kv: Arc<dyn Kv>) -> Self {
-        Table { kv, writing: Mutex::default() }
+        Table {
+            kv,
+            writing: Mutex::default(),
+        }
     }
 
     /// A row that cannot be read counts as missing, so that publishing repairs it.
     pub fn get(&self, name: PeerId) -> Result<Option<Row>, NameError> {
-        let Some(bytes) = self.kv.get(TABLE, &name.to_bytes())? else { return Ok(None) };
+        let Some(bytes) = self.kv.get(TABLE, &name.to_bytes())? else {
+            return Ok(None);
+        };
         let row = Row::decode(&bytes);
         if row.is_none() {
             tracing::warn!(%name, "the stored record of a name is damaged; publish the name again");
@@ -98,9 +109,16 @@ impl Table {
     pub fn names(&self) -> Result<Vec<PeerId>, NameError> {
         let (mut names, mut after) = (Vec::new(), Vec::new());
         loop {
-            let mut page = self.kv.scan(TABLE, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
-            names.extend(page.iter().filter_map(|(key, _)| PeerId::from_bytes(key).ok()));
-            let Some((last, _)) = page.pop() else { return Ok(names) };
+            let mut page = self
+                .kv
+                .scan(TABLE, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
+            names.extend(
+                page.iter()
+                    .filter_map(|(key, _)| PeerId::from_bytes(key).ok()),
+            );
+            let Some((last, _)) = page.pop() else {
+                return Ok(names);
+            };
             after = last;
         }
     }

@@ -19,7 +19,10 @@ impl Names {
         self.blocking(|inner| {
             let mut exported = Vec::new();
             for name in inner.table.names()? {
-                exported.extend(inner.table.get(name)?.map(|row| ExportedName { name, row: row.encode().into() }));
+                exported.extend(inner.table.get(name)?.map(|row| ExportedName {
+                    name,
+                    row: row.encode().into(),
+                }));
             }
             Ok(exported)
         })
@@ -30,7 +33,8 @@ impl Names {
     /// it with a key that this node lacks.
     pub(crate) async fn import(&self, exported: ExportedName) -> Result<Option<Name>, NameError> {
         let name = exported.name;
-        let imported = Row::decode(&exported.row).ok_or_else(|| NameError::invalid("an IPNS record is damaged"))?;
+        let imported = Row::decode(&exported.row)
+            .ok_or_else(|| NameError::invalid("an IPNS record is damaged"))?;
         // A backup may be older than the lifetime of its records, so their expiry is not checked.
         imported.record.verify(&name, 0)?;
 

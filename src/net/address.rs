@@ -42,7 +42,10 @@ pub(super) struct DialPolicy {
 
 impl From<Profile> for DialPolicy {
     fn from(profile: Profile) -> Self {
-        DialPolicy { private: profile != Profile::Server, public: profile.is_public() }
+        DialPolicy {
+            private: profile != Profile::Server,
+            public: profile.is_public(),
+        }
     }
 }
 
@@ -61,7 +64,9 @@ impl DialPolicy {
 pub(super) fn is_public(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(_) | Protocol::Ip6(_)) => !is_local_or_named(address),
-        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) | Protocol::Dnsaddr(_)) => true,
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) | Protocol::Dnsaddr(_)) => {
+            true
+        }
         _ => false,
     }
 }
@@ -98,7 +103,9 @@ pub(super) fn is_local_or_named(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => is_local_v4(ip),
         Some(Protocol::Ip6(ip)) => is_local_v6(ip),
-        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) | Protocol::Dnsaddr(_)) => true,
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) | Protocol::Dnsaddr(_)) => {
+            true
+        }
         _ => false,
     }
 }
@@ -156,7 +163,9 @@ pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     if outer.is_loopback() || own.iter().any(|own| ip(own) == Some(outer)) {
         return addrs;
     }
-    let inner = own.iter().filter(|own| is_private(own) && !is_relayed(own) && is_ipv6(own) == outer.is_ipv6());
+    let inner = own
+        .iter()
+        .filter(|own| is_private(own) && !is_relayed(own) && is_ipv6(own) == outer.is_ipv6());
     for address in inner.filter_map(|own| own.replace(0, |_| Some(outer.into()))) {
         if !addrs.contains(&address) {
             addrs.push(address);
@@ -182,7 +191,11 @@ pub(super) fn fitting(addrs: impl IntoIterator<Item = Multiaddr>) -> Vec<Multiad
         }
         None => false,
     };
-    addrs.into_iter().filter(fits).take(MAX_ADVERTISED).collect()
+    addrs
+        .into_iter()
+        .filter(fits)
+        .take(MAX_ADVERTISED)
+        .collect()
 }
 
 /// Whether the multiaddress begins with an IPv6 address.
@@ -222,12 +235,16 @@ pub(super) fn is_tcp(address: &Multiaddr) -> bool {
 
 /// Whether the address uses WebSocket.
 pub(super) fn is_websocket(address: &Multiaddr) -> bool {
-    address.iter().any(|part| matches!(part, Protocol::Ws(_) | Protocol::Wss(_)))
+    address
+        .iter()
+        .any(|part| matches!(part, Protocol::Ws(_) | Protocol::Wss(_)))
 }
 
 /// Whether the address uses a transport that browsers have and this node lacks.
 pub(super) fn is_for_browsers(address: &Multiaddr) -> bool {
-    address.iter().any(|part| matches!(part, Protocol::WebTransport | Protocol::WebRTCDirect))
+    address
+        .iter()
+        .any(|part| matches!(part, Protocol::WebTransport | Protocol::WebRTCDirect))
 }
 
 /// Whether the address uses QUIC.
@@ -245,13 +262,27 @@ mod tests {
 
     #[test]
     fn local_and_dns_addresses_are_distinguished_from_public_ones() {
-        for local in ["/ip4/127.0.0.1/tcp/1", "/ip4/10.1.2.3/tcp/1", "/ip6/::1/tcp/1", "/ip6/fd00::1/tcp/1"] {
+        for local in [
+            "/ip4/127.0.0.1/tcp/1",
+            "/ip4/10.1.2.3/tcp/1",
+            "/ip6/::1/tcp/1",
+            "/ip6/fd00::1/tcp/1",
+        ] {
             assert!(is_local_or_named(&at(local)), "{local}");
         }
-        for local in ["/dns4/node/tcp/1", "/ip4/192.168.0.9/udp/1/quic-v1", "/ip4/100.64.0.1/tcp/1"] {
+        for local in [
+            "/dns4/node/tcp/1",
+            "/ip4/192.168.0.9/udp/1/quic-v1",
+            "/ip4/100.64.0.1/tcp/1",
+        ] {
             assert!(is_local_or_named(&at(local)), "{local}");
         }
-        for public in ["/ip4/8.8.8.8/tcp/1", "/ip6/2001:4860::1/tcp/1", "/ip4/172.32.0.1/tcp/1", "/memory/5"] {
+        for public in [
+            "/ip4/8.8.8.8/tcp/1",
+            "/ip6/2001:4860::1/tcp/1",
+            "/ip4/172.32.0.1/tcp/1",
+            "/memory/5",
+        ] {
             assert!(!is_local_or_named(&at(public)), "{public}");
         }
     }
@@ -260,7 +291,11 @@ mod tests {
     fn a_name_belongs_to_the_public_dht_only() {
         let named = at("/dns4/node.example/tcp/1/tls/ws");
         assert!(Scope::Public.admits(&named) && !Scope::Local.admits(&named));
-        assert!(["/ip4/10.1.2.3/tcp/1", "/ip6/::1/tcp/1"].iter().all(|local| Scope::Local.admits(&at(local))));
+        assert!(
+            ["/ip4/10.1.2.3/tcp/1", "/ip6/::1/tcp/1"]
+                .iter()
+                .all(|local| Scope::Local.admits(&at(local)))
+        );
     }
 
     #[test]
@@ -268,7 +303,13 @@ mod tests {
         let relay = "/ip4/8.8.8.8/tcp/1/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8/p2p-circuit";
         let near_relay = relay.replace("8.8.8.8", "10.0.0.1");
         let dialled = |profile: Profile| {
-            let addrs = ["/ip4/10.0.0.1/tcp/1", "/dns4/node/tcp/1", "/ip4/8.8.8.8/tcp/1", relay, &near_relay];
+            let addrs = [
+                "/ip4/10.0.0.1/tcp/1",
+                "/dns4/node/tcp/1",
+                "/ip4/8.8.8.8/tcp/1",
+                relay,
+                &near_relay,
+            ];
             addrs.map(|address| DialPolicy::from(profile).allows(&at(address)))
         };
         assert_eq!(dialled(Profile::Local), [true, true, false, false, false]);
@@ -281,7 +322,12 @@ mod tests {
         assert!(is_supported(&at("/ip4/1.2.3.4/udp/1/quic-v1")));
         assert!(is_supported(&at("/dnsaddr/bootstrap.example")));
         assert!(is_supported(&at("/dns4/relay.example/tcp/443/wss")));
-        for bad in ["/ip4/0.0.0.0/tcp/4001", "/ip4/1.2.3.4/tcp/0", "/ip4/1.2.3.4/udp/1", "/ip4/1.2.3.4/udp/1/quic"] {
+        for bad in [
+            "/ip4/0.0.0.0/tcp/4001",
+            "/ip4/1.2.3.4/tcp/0",
+            "/ip4/1.2.3.4/udp/1",
+            "/ip4/1.2.3.4/udp/1/quic",
+        ] {
             assert!(!is_supported(&at(bad)), "{bad}");
         }
     }
@@ -290,7 +336,10 @@ mod tests {
     fn the_peer_id_is_split_off() {
         let peer = PeerId::random();
         let bare = at("/ip4/1.2.3.4/tcp/1");
-        assert_eq!(split(&bare.clone().with_p2p(peer).unwrap()), (bare.clone(), Some(peer)));
+        assert_eq!(
+            split(&bare.clone().with_p2p(peer).unwrap()),
+            (bare.clone(), Some(peer))
+        );
         assert_eq!(split(&bare), (bare, None));
     }
 }

@@ -145,9 +145,10 @@ impl HasKind for NetError {
             NetError::NoAddress { .. } | NetError::NotFound { .. } => Kind::NotFound,
             NetError::Refused { .. } => Kind::Denied,
             NetError::Unsupported { .. } => Kind::Invalid,
-            NetError::Unreachable { .. } | NetError::Closed { .. } | NetError::NoPeers { .. } | NetError::Stopped => {
-                Kind::Offline
-            }
+            NetError::Unreachable { .. }
+            | NetError::Closed { .. }
+            | NetError::NoPeers { .. }
+            | NetError::Stopped => Kind::Offline,
             NetError::Busy { .. } => Kind::Busy,
             NetError::Timeout { .. } => Kind::Timeout,
         }

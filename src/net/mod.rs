@@ -73,7 +73,9 @@ pub(crate) use transport::bandwidth::{Bandwidth, Traffic};
 pub(crate) use transport::hosts::resolve_host;
 #[cfg(any(fuzzing, test))]
 pub(crate) use transport::muxer::fuzz as fuzz_yamux;
-pub use transport::{certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey};
+pub use transport::{
+    certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey,
+};
 
 /// The network of a node. Cheap to clone; clones share one swarm.
 #[derive(Clone)]
@@ -135,7 +137,12 @@ impl Net {
         let limits = &options.limits;
         let mut registry = Registry::default();
         let filters = Filters::new(connectivity.filters.clone());
-        let book = AddressBook::new(local, limits.known_peers, limits.addresses_per_peer, profile);
+        let book = AddressBook::new(
+            local,
+            limits.known_peers,
+            limits.addresses_per_peer,
+            profile,
+        );
         let book = Arc::new(book.with_filters(filters));
         let state = Arc::new(SwarmState::new());
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
@@ -147,9 +154,16 @@ impl Net {
             limit: limits.dial_timeout,
             has_swarm_key: connectivity.swarm_key.is_some(),
         };
-        let (streams, behaviour) =
-            Streams::new(limits.inbound_streams_per_connection, limits.open_timeout, &connectivity, dialer.clone());
-        options.announce.iter().for_each(|announced| state.add_external_addr(address::split(announced).0));
+        let (streams, behaviour) = Streams::new(
+            limits.inbound_streams_per_connection,
+            limits.open_timeout,
+            &connectivity,
+            dialer.clone(),
+        );
+        options
+            .announce
+            .iter()
+            .for_each(|announced| state.add_external_addr(address::split(announced).0));
         let origins = (book.clone(), state.clone());
         let (kept, pending_writes, saved_peers) =
             load_records(local, limits.remote_records, records.clone(), origins).await?;
@@ -157,7 +171,12 @@ impl Net {
         let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
         let filter = PeerFilter::default();
         filter.set_privacy(connectivity.privacy);
-        let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), filter.clone(), &mut registry)?;
+        let gossipsub = gossip::build(
+            &options.keypair,
+            gossip_filter.clone(),
+            filter.clone(),
+            &mut registry,
+        )?;
         let bandwidth = Arc::default();
         let swarm = swarm::build(
             &options,
@@ -170,7 +189,12 @@ impl Net {
             tasks,
         )?;
         if matches!(profile, Profile::Public | Profile::Server) {
-            reachability::autonat_server::start(&streams, connectivity.clone(), book.clone(), tasks);
+            reachability::autonat_server::start(
+                &streams,
+                connectivity.clone(),
+                book.clone(),
+                tasks,
+            );
         }
         // The public DHT beside that of the local network, unless the node has one of its own.
         let is_private = options.kad_protocol != LAN_DHT;
@@ -178,17 +202,34 @@ impl Net {
             _ if is_private => vec![(options.kad_protocol.as_str(), Scope::Any)],
             Profile::Local => vec![(LAN_DHT, Scope::Any)],
             Profile::Server => vec![(PUBLIC_DHT, Scope::Public)],
-            Profile::Public | Profile::LowPower => vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)],
+            Profile::Public | Profile::LowPower => {
+                vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)]
+            }
         };
         let remote = |(name, scope)| {
-            SwarmRemote::new(intern(name), scope, streams.clone(), dialer.clone(), filter.clone(), limits.connections)
+            SwarmRemote::new(
+                intern(name),
+                scope,
+                streams.clone(),
+                dialer.clone(),
+                filter.clone(),
+                limits.connections,
+            )
         };
         let dhts = Servers::new(local, names.iter().copied().map(remote).collect(), kept);
         dhts.restore(saved_peers.all().into_iter().map(|(peer, _)| peer));
 
         let dropped = Counter::default();
-        registry.register("gossip_ignored", "Messages ignored because a queue was full", dropped.clone());
-        registry.register("streams_refused", "Inbound streams refused at a limit", streams.refused_counter());
+        registry.register(
+            "gossip_ignored",
+            "Messages ignored because a queue was full",
+            dropped.clone(),
+        );
+        registry.register(
+            "streams_refused",
+            "Inbound streams refused at a limit",
+            streams.refused_counter(),
+        );
         // Requests of the public DHT are answered while others reach this node.
         let serves = options.kad_server && profile != Profile::LowPower;
         let (serves_public, serving_public) = watch::channel(false);
@@ -205,7 +246,13 @@ impl Net {
                 serves.then_some(serves_public),
                 opened_ports,
             ),
-            peers: peers::Driver::new(book, state, saved_peers, pending_writes.clone(), names[0].0.to_owned()),
+            peers: peers::Driver::new(
+                book,
+                state,
+                saved_peers,
+                pending_writes.clone(),
+                names[0].0.to_owned(),
+            ),
             dht: dhts.clone(),
             gossip: gossip::Driver::new(validations, dropped.clone(), gossip_filter),
             admitted: filter.watch(),
@@ -234,7 +281,10 @@ impl Net {
         }
         if profile.is_public() && profile != Profile::Server {
             let peers = peers.clone();
-            tasks.spawn("port mapping", reachability::port_mapping::run(move || peers.listen_addrs(), opened));
+            tasks.spawn(
+                "port mapping",
+                reachability::port_mapping::run(move || peers.listen_addrs(), opened),
+            );
         }
         let discovery = Discovery::start(peers.clone(), dht.clone(), tasks);
         discovery.set_bootstrap_peers(connectivity.bootstrap);
@@ -248,14 +298,33 @@ impl Net {
         if let Some(name) = connectivity.rendezvous {
             tasks.spawn("rendezvous", discovery::rendezvous::meet(dht.clone(), name));
         }
-        let gossip = Gossip { commands, dropped, limit: limits.gossip_message_bytes };
-        tasks.spawn_graceful("dht records", dht::persist_records(pending_writes, records, tasks.clone()));
+        let gossip = Gossip {
+            commands,
+            dropped,
+            limit: limits.gossip_message_bytes,
+        };
+        tasks.spawn_graceful(
+            "dht records",
+            dht::persist_records(pending_writes, records, tasks.clone()),
+        );
         tasks.spawn("swarm", service.run());
         let registry = Arc::new(Mutex::new(registry));
         let limits = (limits.connections, limits.known_peers);
-        let inner =
-            Inner { local_peer: local, peers, dht, gossip, filter, streams, discovery, bandwidth, registry, limits };
-        Ok(Net { inner: Arc::new(inner) })
+        let inner = Inner {
+            local_peer: local,
+            peers,
+            dht,
+            gossip,
+            filter,
+            streams,
+            discovery,
+            bandwidth,
+            registry,
+            limits,
+        };
+        Ok(Net {
+            inner: Arc::new(inner),
+        })
     }
 
     /// Resolves when the swarm's task has ended: with its group, or by a panic.
@@ -322,7 +391,11 @@ async fn load_records(
         let records = Records::new(providers.with_origins(book, state), values);
         (records, pending_writes, SavedPeers::load(store.as_ref()))
     };
-    crate::base::spawn_blocking(load).await.map_err(|error| NetError::Setup { reason: error.to_string() })
+    crate::base::spawn_blocking(load)
+        .await
+        .map_err(|error| NetError::Setup {
+            reason: error.to_string(),
+        })
 }
 
 /// Interns a protocol name for the lifetime of the process.

@@ -30,7 +30,11 @@ impl NetOptions {
     pub fn new(keypair: Keypair) -> Self {
         NetOptions {
             keypair,
-            listen: vec!["/ip4/127.0.0.1/tcp/0".parse().expect("a constant multiaddress parses")],
+            listen: vec![
+                "/ip4/127.0.0.1/tcp/0"
+                    .parse()
+                    .expect("a constant multiaddress parses"),
+            ],
             agent_version: concat!("ipfs-kit/", env!("CARGO_PKG_VERSION")).into(),
             kad_protocol: "/ipfs/lan/kad/1.0.0".into(),
             kad_server: true,
@@ -68,9 +72,15 @@ impl std::str::FromStr for Profile {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        let all = [Profile::Local, Profile::Public, Profile::Server, Profile::LowPower];
+        let all = [
+            Profile::Local,
+            Profile::Public,
+            Profile::Server,
+            Profile::LowPower,
+        ];
         let at = Profile::NAMES.iter().position(|other| *other == name);
-        at.map(|at| all[at]).ok_or_else(|| format!("'{name}' is no profile: {}", Profile::NAMES.join(", ")))
+        at.map(|at| all[at])
+            .ok_or_else(|| format!("'{name}' is no profile: {}", Profile::NAMES.join(", ")))
     }
 }
 
@@ -113,7 +123,8 @@ impl Connectivity {
 
     /// Whether every stored block is announced. Peers of a local network ask each other directly, so roots suffice there.
     pub fn provides_all(&self) -> bool {
-        self.provide_all.unwrap_or(matches!(self.profile, Profile::Public | Profile::Server))
+        self.provide_all
+            .unwrap_or(matches!(self.profile, Profile::Public | Profile::Server))
     }
 }
 

@@ -12,7 +12,9 @@ use tokio::sync::watch;
 use crate::base::PeerId;
 
 /// What only members get: nothing (`open`), the cluster's `topics`, or those and all content (`private`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Privacy {
     #[default]
@@ -75,11 +77,14 @@ impl PeerFilter {
     }
 
     pub fn set_privacy(&self, privacy: Privacy) {
-        self.admitted.send_if_modified(|admitted| std::mem::replace(&mut admitted.privacy, privacy) != privacy);
+        self.admitted.send_if_modified(|admitted| {
+            std::mem::replace(&mut admitted.privacy, privacy) != privacy
+        });
     }
 
     pub fn set_peers(&self, peers: HashSet<PeerId>) {
-        self.admitted.send_modify(|admitted| admitted.peers = Arc::new(peers));
+        self.admitted
+            .send_modify(|admitted| admitted.peers = Arc::new(peers));
     }
 
     /// Lets outsiders see a key of the DHT until the result is dropped.
@@ -94,21 +99,30 @@ impl PeerFilter {
 
     fn add_disclosure(&self, key: DisclosedKey) -> Disclosure {
         *self.disclosed().entry(key.clone()).or_default() += 1;
-        Disclosure { filter: self.clone(), key }
+        Disclosure {
+            filter: self.clone(),
+            key,
+        }
     }
 
     /// Whether `peer` may be asked for the providers of a key.
     pub fn may_search(&self, peer: &PeerId, key: &[u8]) -> bool {
-        self.may_see_key(peer, key) || self.disclosed().contains_key(&(Extent::Search, key.to_vec()))
+        self.may_see_key(peer, key)
+            || self
+                .disclosed()
+                .contains_key(&(Extent::Search, key.to_vec()))
     }
 
     /// Whether `peer` may be sent a key of the DHT, and the records under it.
     pub fn may_see_key(&self, peer: &PeerId, key: &[u8]) -> bool {
-        self.admitted().to_content(peer) || self.disclosed().contains_key(&(Extent::All, key.to_vec()))
+        self.admitted().to_content(peer)
+            || self.disclosed().contains_key(&(Extent::All, key.to_vec()))
     }
 
     fn disclosed(&self) -> MutexGuard<'_, HashMap<DisclosedKey, usize>> {
-        self.disclosed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disclosed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

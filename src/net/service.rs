@@ -72,7 +72,8 @@ impl Service {
         let mut redial = tokio::time::interval(REDIAL_INTERVAL);
         redial.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A peer that is still connected after the idle timeout is in use: worth a probe of its addresses.
-        let mut probe_addresses = tokio::time::interval(self.idle_timeout.max(Duration::from_millis(1)));
+        let mut probe_addresses =
+            tokio::time::interval(self.idle_timeout.max(Duration::from_millis(1)));
         probe_addresses.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         probe_addresses.reset();
         loop {
@@ -125,9 +126,21 @@ impl Service {
         match event {
             SwarmEvent::Behaviour(BehaviourEvent::Identify(event)) => {
                 self.metrics.record(&event);
-                if let identify::Event::Received { peer_id, info, connection_id } = event {
-                    if self.peers.state.is_dialled_publicly(&peer_id, connection_id) {
-                        self.swarm.behaviour_mut().observed.add(address::split(&info.observed_addr).0);
+                if let identify::Event::Received {
+                    peer_id,
+                    info,
+                    connection_id,
+                } = event
+                {
+                    if self
+                        .peers
+                        .state
+                        .is_dialled_publicly(&peer_id, connection_id)
+                    {
+                        self.swarm
+                            .behaviour_mut()
+                            .observed
+                            .add(address::split(&info.observed_addr).0);
                     }
                     // The routing table before the event, so that it has the peer when `PeerEvent::Identified` goes out.
                     self.peers.identified(peer_id, &info);
@@ -148,24 +161,43 @@ impl Service {
             }
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(event)) => self.peers.on_mdns(event),
             event => {
-                if let SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } = &event
+                if let SwarmEvent::OutgoingConnectionError {
+                    peer_id: Some(peer),
+                    error,
+                    ..
+                } = &event
                     && !self.swarm.is_connected(peer)
                 {
                     self.dht.unreachable(peer, error);
                 }
                 self.peers.on_event(&event);
                 match event {
-                    SwarmEvent::ConnectionEstablished { peer_id, connection_id, num_established, .. } => {
+                    SwarmEvent::ConnectionEstablished {
+                        peer_id,
+                        connection_id,
+                        num_established,
+                        ..
+                    } => {
                         if num_established.get() > 1 {
-                            gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
+                            gossip::Driver::repeat_subscriptions(
+                                &mut self.swarm,
+                                peer_id,
+                                connection_id,
+                            );
                         }
                         self.evict_for(connection_id);
                     }
                     // Any connection takes messages from the peer's queue, a dead one too.
-                    SwarmEvent::ConnectionClosed { peer_id, connection_id, .. }
-                        if self.swarm.is_connected(&peer_id) =>
-                    {
-                        gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
+                    SwarmEvent::ConnectionClosed {
+                        peer_id,
+                        connection_id,
+                        ..
+                    } if self.swarm.is_connected(&peer_id) => {
+                        gossip::Driver::repeat_subscriptions(
+                            &mut self.swarm,
+                            peer_id,
+                            connection_id,
+                        );
                     }
                     _ => {}
                 }
@@ -175,14 +207,23 @@ impl Service {
 
     /// Trims the least valuable connections when the limit is near.
     fn evict_for(&mut self, fresh: ConnectionId) {
-        for connection in self.swarm.behaviour().streams.surplus(fresh, self.connections, self.low_water) {
+        for connection in
+            self.swarm
+                .behaviour()
+                .streams
+                .surplus(fresh, self.connections, self.low_water)
+        {
             tracing::debug!(%connection, "closing a connection to stay within the limit");
             self.swarm.close_connection(connection);
         }
     }
 
     /// Binds the listen addresses; returns when all are bound.
-    pub(super) async fn listen(&mut self, addrs: &[Multiaddr], announce: &[Multiaddr]) -> Result<(), NetError> {
+    pub(super) async fn listen(
+        &mut self,
+        addrs: &[Multiaddr],
+        announce: &[Multiaddr],
+    ) -> Result<(), NetError> {
         let mut waiting = HashSet::new();
         for address in addrs {
             let failed = |error: io::Error| NetError::Listen {
@@ -212,10 +253,14 @@ impl Service {
                     SwarmEvent::NewListenAddr { listener_id, .. } => {
                         waiting.remove(listener_id);
                     }
-                    SwarmEvent::ListenerClosed { listener_id, reason: Err(error), .. }
-                        if waiting.contains(listener_id) =>
-                    {
-                        return Err(NetError::Setup { reason: format!("a listener ended: {error}") });
+                    SwarmEvent::ListenerClosed {
+                        listener_id,
+                        reason: Err(error),
+                        ..
+                    } if waiting.contains(listener_id) => {
+                        return Err(NetError::Setup {
+                            reason: format!("a listener ended: {error}"),
+                        });
                     }
                     _ => {}
                 }
@@ -225,7 +270,10 @@ impl Service {
         };
         match tokio::time::timeout(LISTEN_LIMIT, bound).await {
             Ok(done) => done,
-            Err(_) => Err(NetError::Timeout { what: "listening", limit: LISTEN_LIMIT }),
+            Err(_) => Err(NetError::Timeout {
+                what: "listening",
+                limit: LISTEN_LIMIT,
+            }),
         }
     }
 }
@@ -266,9 +314,17 @@ pub fn has_ipv6() -> bool {
 /// The protocols that run inside the swarm.
 pub(super) fn protocols(is_public: bool) -> Vec<String> {
     let mut all = vec!["/ipfs/id/1.0.0", "/ipfs/id/push/1.0.0", "/ipfs/ping/1.0.0"];
-    all.extend(["/meshsub/1.0.0", "/meshsub/1.1.0", "/meshsub/1.2.0", "/meshsub/1.3.0"]);
+    all.extend([
+        "/meshsub/1.0.0",
+        "/meshsub/1.1.0",
+        "/meshsub/1.2.0",
+        "/meshsub/1.3.0",
+    ]);
     if is_public {
-        all.extend(["/libp2p/autonat/2/dial-back", "/libp2p/circuit/relay/0.2.0/stop"]);
+        all.extend([
+            "/libp2p/autonat/2/dial-back",
+            "/libp2p/circuit/relay/0.2.0/stop",
+        ]);
     }
     all.into_iter().map(str::to_owned).collect()
 }

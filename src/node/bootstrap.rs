@@ -19,26 +19,42 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// The default bootstrap peers of the public IPFS network.
 pub fn public() -> Vec<Multiaddr> {
-    PUBLIC_BOOTSTRAP.iter().map(|text| text.parse().expect("the default bootstrap peers are multiaddresses")).collect()
+    PUBLIC_BOOTSTRAP
+        .iter()
+        .map(|text| {
+            text.parse()
+                .expect("the default bootstrap peers are multiaddresses")
+        })
+        .collect()
 }
 
 /// Reads the files of a repo that say which network a node belongs to.
 pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivity, NodeError> {
     let file = folder.join(KEY_FILE);
     if let Some(text) = text(&file)? {
-        let key: SwarmKey = text.parse().map_err(|reason| ConfigError::File { file, reason })?;
+        let key: SwarmKey = text
+            .parse()
+            .map_err(|reason| ConfigError::File { file, reason })?;
         tracing::info!(%key, "only nodes with the same swarm key can connect");
         connectivity.swarm_key = Some(key);
     }
     let file = folder.join(FILE);
     if let Some(text) = text(&file)? {
-        let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+        let lines = text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| !line.trim().is_empty());
         let parsed = lines.map(|(number, line)| {
-            let wrong = |e| ConfigError::File { file: file.clone(), reason: format!("line {}: {e}", number + 1) };
+            let wrong = |e| ConfigError::File {
+                file: file.clone(),
+                reason: format!("line {}: {e}", number + 1),
+            };
             id_text::decode(line.trim()).map_err(wrong)
         });
         connectivity.bootstrap = parsed.collect::<Result<_, _>>()?;
-    } else if connectivity.bootstrap.is_empty() && connectivity.profile.is_public() && connectivity.swarm_key.is_none()
+    } else if connectivity.bootstrap.is_empty()
+        && connectivity.profile.is_public()
+        && connectivity.swarm_key.is_none()
     {
         connectivity.bootstrap = public();
     }
@@ -46,9 +62,16 @@ pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivit
 }
 
 fn text(file: &Path) -> Result<Option<String>, NodeError> {
-    let failed = |reason: String| NodeError::from(ConfigError::File { file: file.into(), reason });
+    let failed = |reason: String| {
+        NodeError::from(ConfigError::File {
+            file: file.into(),
+            reason,
+        })
+    };
     match fs::read_to_string(file) {
-        Ok(text) if text.len() > MAX_BYTES => Err(failed(format!("it has more than {MAX_BYTES} bytes"))),
+        Ok(text) if text.len() > MAX_BYTES => {
+            Err(failed(format!("it has more than {MAX_BYTES} bytes")))
+        }
         // Some editors begin a file with a byte order mark.
         Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -69,19 +92,31 @@ impl Node {
         change: impl FnOnce(&mut Vec<Multiaddr>) -> T + Send + 'static,
     ) -> Result<T, NodeError> {
         let (node, file) = (self.clone(), self.repo().dir().join(FILE));
-        let failed = move |reason| NodeError::from(ConfigError::File { file: file.clone(), reason });
+        let failed = move |reason| {
+            NodeError::from(ConfigError::File {
+                file: file.clone(),
+                reason,
+            })
+        };
         let stopped = failed("the node is stopping".into());
         let changing = spawn_blocking(move || {
-            let _turn = node.inner.bootstrap_turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = node
+                .inner
+                .bootstrap_turn
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             let mut peers = node.bootstrap_peers()?;
             let (changed, mut seen) = (change(&mut peers), HashSet::new());
             peers.retain(|peer| seen.insert(peer.clone()));
             let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
             // The node would not start again.
             if lines.len() > MAX_BYTES {
-                return Err(failed(format!("it would have more than {MAX_BYTES} bytes; remove some peers")));
+                return Err(failed(format!(
+                    "it would have more than {MAX_BYTES} bytes; remove some peers"
+                )));
             }
-            write_atomic(&node.repo().dir().join(FILE), lines.as_bytes()).map_err(|e| failed(e.to_string()))?;
+            write_atomic(&node.repo().dir().join(FILE), lines.as_bytes())
+                .map_err(|e| failed(e.to_string()))?;
             if let Ok(online) = node.online() {
                 online.net.discovery().set_bootstrap_peers(peers);
             }
@@ -99,19 +134,46 @@ mod tests {
     #[test]
     fn the_files_of_the_repo_override_the_defaults_of_the_profile() {
         let folder = tempfile::tempdir().unwrap();
-        let with = |profile| read(folder.path(), Connectivity { profile, ..Connectivity::default() });
+        let with = |profile| {
+            read(
+                folder.path(),
+                Connectivity {
+                    profile,
+                    ..Connectivity::default()
+                },
+            )
+        };
         assert!(with(Profile::Local).unwrap().bootstrap.is_empty());
-        assert_eq!(with(Profile::Public).unwrap().bootstrap.len(), PUBLIC_BOOTSTRAP.len());
+        assert_eq!(
+            with(Profile::Public).unwrap().bootstrap.len(),
+            PUBLIC_BOOTSTRAP.len()
+        );
         fs::write(
             folder.path().join(KEY_FILE),
-            format!("\u{feff}/key/swarm/psk/1.0.0/\n/base16/\n{}\n", "0f".repeat(32)),
+            format!(
+                "\u{feff}/key/swarm/psk/1.0.0/\n/base16/\n{}\n",
+                "0f".repeat(32)
+            ),
         )
         .unwrap();
         let private = with(Profile::Public).unwrap();
         assert!(private.swarm_key.is_some() && private.bootstrap.is_empty());
-        fs::write(folder.path().join(FILE), "\u{feff}\n/ip4/10.0.0.1/tcp/4001\n").unwrap();
+        fs::write(
+            folder.path().join(FILE),
+            "\u{feff}\n/ip4/10.0.0.1/tcp/4001\n",
+        )
+        .unwrap();
         assert_eq!(with(Profile::Public).unwrap().bootstrap.len(), 1);
-        fs::write(folder.path().join(FILE), "/ip4/10.0.0.1/tcp/4001\nnonsense\n").unwrap();
-        assert!(with(Profile::Local).unwrap_err().to_string().contains("line 2"));
+        fs::write(
+            folder.path().join(FILE),
+            "/ip4/10.0.0.1/tcp/4001\nnonsense\n",
+        )
+        .unwrap();
+        assert!(
+            with(Profile::Local)
+                .unwrap_err()
+                .to_string()
+                .contains("line 2")
+        );
     }
 }

@@ -6,12 +6,15 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{
-    Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_settings::Adopter, dht_store::KvDhtStore,
-    reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
+    Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_settings::Adopter,
+    dht_store::KvDhtStore, reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
 };
 use crate::{
     base::{Multiaddr, Role, Tasks, time},
-    cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature, settings::members::MemberValues},
+    cluster::{
+        Cluster, ClusterOptions, Timing, Token, model::needs::Feature,
+        settings::members::MemberValues,
+    },
     config::{self, Config, DEFAULT_SWARM_PORT, Join, Retrieval, settings::Search},
     content::Content,
     deny::DenyList,
@@ -180,7 +183,9 @@ impl NodeBuilder {
         let mut config = match (self.config, &self.repo) {
             (Some(config), _) => config,
             (None, Some(folder)) => Config::new(folder),
-            (None, None) => Config::new(config::repo::folder(None, None, std::env::var_os("HOME"))?),
+            (None, None) => {
+                Config::new(config::repo::folder(None, None, std::env::var_os("HOME"))?)
+            }
         };
         if let Some(folder) = self.repo {
             config.repo = folder;
@@ -202,13 +207,25 @@ impl NodeBuilder {
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
         let (content, online, notices, runner) = if self.offline {
             let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
-            let runner = self.handlers.has_programs().then(|| task_runner(&content, self.handlers, &config));
+            let runner = self
+                .handlers
+                .has_programs()
+                .then(|| task_runner(&content, self.handlers, &config));
             (content, None, Vec::new(), runner)
         } else {
             // Before the cluster can replace them. It reports a file that cannot be read.
             let started = MemberValues::load(repo.dir()).unwrap_or_default();
             let work = (self.handlers, self.labels);
-            let assembled = assemble(&config, &self.connectivity, &self.retrieval, &deny, work, &repo, &tasks).await;
+            let assembled = assemble(
+                &config,
+                &self.connectivity,
+                &self.retrieval,
+                &deny,
+                work,
+                &repo,
+                &tasks,
+            )
+            .await;
             let (content, online, notices, runner) = match assembled {
                 Ok(services) => services,
                 Err(error) => {
@@ -222,9 +239,20 @@ impl NodeBuilder {
             }
             storage_limit::start(&content, storage.subscribe(), &tasks);
             if let Some(own) = self.own_settings {
-                let (repo, net, rates) = (repo.clone(), online.net.clone(), self.connectivity.rates);
-                let adopter = Adopter { repo, net, storage: storage.clone(), rates, own, started };
-                tasks.spawn("the cluster's settings", adopter.run(online.cluster.clone()));
+                let (repo, net, rates) =
+                    (repo.clone(), online.net.clone(), self.connectivity.rates);
+                let adopter = Adopter {
+                    repo,
+                    net,
+                    storage: storage.clone(),
+                    rates,
+                    own,
+                    started,
+                };
+                tasks.spawn(
+                    "the cluster's settings",
+                    adopter.run(online.cluster.clone()),
+                );
             }
             let (net, cluster) = (online.net.clone(), online.cluster.clone());
             let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
@@ -234,22 +262,53 @@ impl NodeBuilder {
             tasks.spawn("old results", async move { leftovers.release_old().await });
             (content, Some(online), notices, Some(runner))
         };
-        let join = config.join.clone().filter(|_| !self.offline && !self.join_later);
-        let names = Names::start(&repo, online.as_ref().map(|online| &online.net), self.names, &tasks);
+        let join = config
+            .join
+            .clone()
+            .filter(|_| !self.offline && !self.join_later);
+        let names = Names::start(
+            &repo,
+            online.as_ref().map(|online| &online.net),
+            self.names,
+            &tasks,
+        );
         retrieval::add_routers(&names, online.as_ref());
         let pinning = online.as_ref().map(|Online { net, cluster, .. }| {
-            Pinning::start(content.clone(), names.clone(), net.clone(), cluster.clone(), self.pins, &tasks)
+            Pinning::start(
+                content.clone(),
+                names.clone(),
+                net.clone(),
+                cluster.clone(),
+                self.pins,
+                &tasks,
+            )
         });
         let cluster = online.as_ref().map(|online| online.cluster.clone());
-        let versions = Arc::new(crate::registry::Registry::new(content.clone(), metadata.clone(), cluster));
+        let versions = Arc::new(crate::registry::Registry::new(
+            content.clone(),
+            metadata.clone(),
+            cluster,
+        ));
         let jobs = runner.map(|runner| {
-            let online = online.as_ref().map(|online| (online.net.clone(), online.cluster.clone()));
+            let online = online
+                .as_ref()
+                .map(|online| (online.net.clone(), online.cluster.clone()));
             let import = config.import.clone();
-            crate::jobs::Jobs::start(online, content.clone(), names.clone(), versions.clone(), runner, import, &tasks)
+            crate::jobs::Jobs::start(
+                online,
+                content.clone(),
+                names.clone(),
+                versions.clone(),
+                runner,
+                import,
+                &tasks,
+            )
         });
         let inner = Inner {
             tiering: super::tiering::Tiering::new(tiers, &content),
-            subscriptions: online.as_ref().map(|online| Subscriptions::start(online, &repo, &tasks)),
+            subscriptions: online
+                .as_ref()
+                .map(|online| Subscriptions::start(online, &repo, &tasks)),
             config,
             repo,
             content,
@@ -267,10 +326,17 @@ impl NodeBuilder {
             jobs,
             storage,
         };
-        let node = Node { inner: Arc::new(inner) };
-        node.tiering().start(node.inner.storage.subscribe(), node.events().ok().cloned(), node.tasks());
+        let node = Node {
+            inner: Arc::new(inner),
+        };
+        node.tiering().start(
+            node.inner.storage.subscribe(),
+            node.events().ok().cloned(),
+            node.tasks(),
+        );
         if !self.offline {
-            node.tasks().spawn("datasets and models", node.registry().clone().keep_up());
+            node.tasks()
+                .spawn("datasets and models", node.registry().clone().keep_up());
         }
         if let Some(join) = join
             && let Err(error) = node.join(&join).await
@@ -289,7 +355,9 @@ async fn open(config: &Config) -> Result<Repo, StoreError> {
     let (began, own) = (time::now(), std::process::id().to_string());
     loop {
         match try_open(config).await {
-            Err(StoreError::Locked { pid, .. }) if pid == own && began.elapsed() < super::STOP_LIMIT => {
+            Err(StoreError::Locked { pid, .. })
+                if pid == own && began.elapsed() < super::STOP_LIMIT =>
+            {
                 tokio::time::sleep(LOCK_RETRY).await;
             }
             opened => return opened,
@@ -299,14 +367,22 @@ async fn open(config: &Config) -> Result<Repo, StoreError> {
 
 /// Opens the repo on a blocking thread: it reads indexes and may recover from a power failure.
 async fn try_open(config: &Config) -> Result<Repo, StoreError> {
-    let (folder, mut options, join) = (config.repo.clone(), config.store.clone(), config.join.clone());
+    let (folder, mut options, join) = (
+        config.repo.clone(),
+        config.store.clone(),
+        config.join.clone(),
+    );
     let opening = crate::base::spawn_blocking(move || {
         // `Cluster::start` reports a membership file that cannot be read.
         let member = Cluster::role_on_disk(&folder).unwrap_or_default();
-        options.block_cache_bytes.get_or_insert_with(|| storage_limit::cache_bytes(role(member, join.as_ref())));
+        options
+            .block_cache_bytes
+            .get_or_insert_with(|| storage_limit::cache_bytes(role(member, join.as_ref())));
         Repo::open(&folder, options)
     });
-    opening.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+    opening
+        .await
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Builds the services of an online node, in the order of the layers.
@@ -323,8 +399,18 @@ async fn assemble(
     let net = listen(config, connectivity.clone(), repo, tasks, &mut notices).await?;
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
     let http = retrieval::http(sources, connectivity, repo, &net, &routing)?;
-    let exchange = Exchange::start_with(net.clone(), routing.clone(), http, repo.blocks().clone(), deny.clone(), tasks);
-    let content = with_block_timeout(Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())), config);
+    let exchange = Exchange::start_with(
+        net.clone(),
+        routing.clone(),
+        http,
+        repo.blocks().clone(),
+        deny.clone(),
+        tasks,
+    );
+    let content = with_block_timeout(
+        Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())),
+        config,
+    );
     // A node starts on a full disk too.
     if let Ok(dir) = repo.scratch() {
         routing.set_scratch(dir);
@@ -335,10 +421,25 @@ async fn assemble(
     }
     let runner = task_runner(&content, handlers, config).with_labels(labels);
     let data = Arc::new(runner.clone());
-    let options = ClusterOptions { repo: repo.clone(), net: net.clone(), data, timing: Timing::default() };
+    let options = ClusterOptions {
+        repo: repo.clone(),
+        net: net.clone(),
+        data,
+        timing: Timing::default(),
+    };
     let cluster = Cluster::start(options, tasks).await?;
     routing.set_locator(Arc::new(retrieval::ClusterLocator(cluster.clone())));
-    Ok((content, Online { net, routing, exchange, cluster }, notices, runner))
+    Ok((
+        content,
+        Online {
+            net,
+            routing,
+            exchange,
+            cluster,
+        },
+        notices,
+        runner,
+    ))
 }
 
 fn task_runner(content: &Content, handlers: Registry, config: &Config) -> TaskRunner {
@@ -346,7 +447,11 @@ fn task_runner(content: &Content, handlers: Registry, config: &Config) -> TaskRu
     registry.extend(handlers);
 
     let cores = || std::thread::available_parallelism().map_or(1, |n| n.get() as u32);
-    TaskRunner::new(content.clone(), registry, config.parallel_tasks.unwrap_or_else(cores))
+    TaskRunner::new(
+        content.clone(),
+        registry,
+        config.parallel_tasks.unwrap_or_else(cores),
+    )
 }
 
 /// Applies the configured block timeout.
@@ -372,7 +477,8 @@ async fn listen(
         options.limits.connections = options.limits.connections.min(LOW_POWER_CONNECTIONS);
     }
     // Leechers are DHT clients.
-    options.kad_server = role(Cluster::role_on_disk(repo.dir())?, config.join.as_ref()) != Some(Role::Leecher);
+    options.kad_server =
+        role(Cluster::role_on_disk(repo.dir())?, config.join.as_ref()) != Some(Role::Leecher);
     let (mut first, mut fallback) = config.listen();
     if let Some(fallback) = &mut fallback
         && !has_ipv6()
@@ -389,8 +495,19 @@ async fn listen(
     }
     options.listen = first;
     let records = Arc::new(KvDhtStore::new(repo.soft().clone()));
-    match Net::start_with(options.clone(), connectivity.clone(), records.clone(), tasks).await {
-        Err(NetError::Listen { in_use: true, address, .. }) if fallback.is_some() => {
+    match Net::start_with(
+        options.clone(),
+        connectivity.clone(),
+        records.clone(),
+        tasks,
+    )
+    .await
+    {
+        Err(NetError::Listen {
+            in_use: true,
+            address,
+            ..
+        }) if fallback.is_some() => {
             notices.push(format!(
                 "port {DEFAULT_SWARM_PORT} is taken ({address}), so the swarm listens on free ports; \
                  choose one with --swarm MULTIADDR"
@@ -407,7 +524,13 @@ async fn listen(
 fn role(member: Option<Role>, join: Option<&Join>) -> Option<Role> {
     let asked = || {
         let join = join?;
-        join.role.or_else(|| join.token.trim().parse::<Token>().ok().map(|token| token.role))
+        join.role.or_else(|| {
+            join.token
+                .trim()
+                .parse::<Token>()
+                .ok()
+                .map(|token| token.role)
+        })
     };
     member.or_else(asked)
 }
@@ -419,7 +542,12 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_starts_again_when_the_work_of_its_last_run_has_ended() {
         let folder = tempfile::tempdir().unwrap();
-        let start = || Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]).start();
+        let start = || {
+            Node::builder()
+                .repo(folder.path())
+                .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
+                .start()
+        };
         let node = start().await.unwrap();
         node.online().unwrap().cluster.init().await.unwrap();
         let held_by_a_thread = node.repo().clone();
@@ -432,22 +560,34 @@ mod tests {
         let node = starting.await.unwrap();
 
         let error = start().await.err().unwrap().to_string();
-        assert!(error.contains("in use"), "a node that runs keeps its repo: {error}");
+        assert!(
+            error.contains("in use"),
+            "a node that runs keeps its repo: {error}"
+        );
         assert!(node.stop().await);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_start_that_is_cancelled_while_it_joins_releases_the_repo() {
         let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let builder =
-            |n: usize| Node::builder().repo(folders[n].path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        let builder = |n: usize| {
+            Node::builder()
+                .repo(folders[n].path())
+                .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
+        };
         let master = builder(0).start().await.unwrap();
         let cluster = &master.online().unwrap().cluster;
         cluster.init().await.unwrap();
-        let token = cluster.token_create(Role::Worker, Duration::from_secs(600)).await.unwrap().to_string();
+        let token = cluster
+            .token_create(Role::Worker, Duration::from_secs(600))
+            .await
+            .unwrap()
+            .to_string();
         assert!(master.stop().await);
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = format!("/ip4/127.0.0.1/tcp/{}", silent.local_addr().unwrap().port()).parse().unwrap();
+        let address = format!("/ip4/127.0.0.1/tcp/{}", silent.local_addr().unwrap().port())
+            .parse()
+            .unwrap();
         tokio::select! {
             started = builder(1).join(Join { addresses: vec![address], token, role: None }).start() => {
                 panic!("{:?}", started.err());
@@ -459,11 +599,21 @@ mod tests {
 
     #[test]
     fn an_existing_membership_overrides_the_requested_role() {
-        let join = |role| Join { addresses: Vec::new(), token: "no token".into(), role };
+        let join = |role| Join {
+            addresses: Vec::new(),
+            token: "no token".into(),
+            role,
+        };
         assert_eq!(role(None, None), None);
         assert_eq!(role(None, Some(&join(None))), None);
-        assert_eq!(role(None, Some(&join(Some(Role::Leecher)))), Some(Role::Leecher));
+        assert_eq!(
+            role(None, Some(&join(Some(Role::Leecher)))),
+            Some(Role::Leecher)
+        );
         assert_eq!(role(Some(Role::Leecher), None), Some(Role::Leecher));
-        assert_eq!(role(Some(Role::Worker), Some(&join(Some(Role::Leecher)))), Some(Role::Worker));
+        assert_eq!(
+            role(Some(Role::Worker), Some(&join(Some(Role::Leecher)))),
+            Some(Role::Worker)
+        );
     }
 }

@@ -35,7 +35,10 @@ impl Adopter {
         while values.changed().await.is_ok() {
             let values = values.borrow_and_update().clone();
             match self.adopt(&values) {
-                Ok(()) => tracing::info!(revision = values.revision, "the cluster's settings are adopted"),
+                Ok(()) => tracing::info!(
+                    revision = values.revision,
+                    "the cluster's settings are adopted"
+                ),
                 Err(error) => tracing::warn!(%error, "the cluster's settings cannot be adopted"),
             }
             let pending = self.needing_restart(&values).join(", ");
@@ -49,7 +52,9 @@ impl Adopter {
         let value = |of: &MemberValues, name| of.values.get(name).map(|(value, _)| *value);
         let names = cluster_keys().iter().map(|key| key.name);
         let at_start = names.filter(|name| !LIVE.contains(name) && !self.own.contains(name));
-        at_start.filter(|name| value(now, *name) != value(&self.started, *name)).collect()
+        at_start
+            .filter(|name| value(now, *name) != value(&self.started, *name))
+            .collect()
     }
 
     fn adopt(&self, values: &MemberValues) -> Result<(), ConfigError> {
@@ -61,10 +66,23 @@ impl Adopter {
         self.net.streams().set_rates(RateLimits {
             upload: rate("network.upload", of_all.upload, self.rates.upload),
             download: rate("network.download", of_all.download, self.rates.download),
-            peer_upload: rate("network.peer_upload", of_all.peer_upload, self.rates.peer_upload),
-            peer_download: rate("network.peer_download", of_all.peer_download, self.rates.peer_download),
+            peer_upload: rate(
+                "network.peer_upload",
+                of_all.peer_upload,
+                self.rates.peer_upload,
+            ),
+            peer_download: rate(
+                "network.peer_download",
+                of_all.peer_download,
+                self.rates.peer_download,
+            ),
         });
-        let Storage { max, collect, watermark_percent, interval } = config.storage;
+        let Storage {
+            max,
+            collect,
+            watermark_percent,
+            interval,
+        } = config.storage;
         let free = |name| !self.own.contains(name);
         self.storage.send_if_modified(|storage| {
             let before = storage.clone();

@@ -23,7 +23,9 @@ impl KvDhtStore {
 impl DhtStore for KvDhtStore {
     fn load(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>, String> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.0.scan(TABLE, from, Bound::Unbounded, limit).map_err(|e| e.to_string())
+        self.0
+            .scan(TABLE, from, Bound::Unbounded, limit)
+            .map_err(|e| e.to_string())
     }
 
     fn write(&self, changes: Vec<StoreChange>) -> Result<(), String> {
@@ -34,6 +36,8 @@ impl DhtStore for KvDhtStore {
                 None => batch.delete(TABLE, key),
             }
         }
-        self.0.commit(batch, Durability::Lazy).map_err(|e| e.to_string())
+        self.0
+            .commit(batch, Durability::Lazy)
+            .map_err(|e| e.to_string())
     }
 }

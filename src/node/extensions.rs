@@ -13,7 +13,11 @@ pub(super) struct Extensions {
 
 impl Extensions {
     pub fn new(registry: Arc<Registry>) -> Self {
-        Extensions { registry, uploads: Sessions::default(), plugins: OnceLock::new() }
+        Extensions {
+            registry,
+            uploads: Sessions::default(),
+            plugins: OnceLock::new(),
+        }
     }
 }
 

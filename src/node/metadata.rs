@@ -41,7 +41,9 @@ struct ClusterMembers {
 
 impl Members for ClusterMembers {
     fn credential(&self) -> Option<Vec<u8>> {
-        self.cluster.membership().map(|member| cbor::to_vec(&member.certificate))
+        self.cluster
+            .membership()
+            .map(|member| cbor::to_vec(&member.certificate))
     }
 
     fn allows(&self, peer: &PeerId, credential: &[u8], at_ms: u64, publish: bool) -> bool {
@@ -59,9 +61,13 @@ pub async fn share(metadata: Metadata, net: Net, cluster: Cluster, space: Option
     loop {
         role.borrow_and_update();
         let (name, members): (String, Arc<dyn Members>) = match (cluster.membership(), &space) {
-            (Some(member), _) => {
-                (member.cluster.to_string(), Arc::new(ClusterMembers { cluster: cluster.clone(), id: member.cluster }))
-            }
+            (Some(member), _) => (
+                member.cluster.to_string(),
+                Arc::new(ClusterMembers {
+                    cluster: cluster.clone(),
+                    id: member.cluster,
+                }),
+            ),
             // A cluster's id has no dot.
             (None, Some(space)) => (format!("space.{}", space.name), Arc::new(space.clone())),
             (None, None) => match role.changed().await {

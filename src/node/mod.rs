@@ -108,14 +108,21 @@ impl Node {
 
     /// What an operator should know about the handlers of the settings.
     pub(crate) async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
-        let Some(crate::jobs::Jobs { runner, .. }) = &self.inner.jobs else { return Vec::new() };
+        let Some(crate::jobs::Jobs { runner, .. }) = &self.inner.jobs else {
+            return Vec::new();
+        };
         runner.handler_notes().await
     }
 
     /// Where the settings file is looked for; only in the repo, unless the command line has started the node.
     pub(crate) fn settings_search(&self) -> Search {
         let repo = || self.repo().dir().to_owned();
-        let in_repo = || Search { here: repo(), repo: Some(repo()), system: repo(), ..Search::default() };
+        let in_repo = || Search {
+            here: repo(),
+            repo: Some(repo()),
+            system: repo(),
+            ..Search::default()
+        };
         self.inner.settings_search.clone().unwrap_or_else(in_repo)
     }
 
@@ -136,7 +143,12 @@ impl Node {
 
     /// Pin requests and followed names; [`NodeError::Offline`] without a network.
     pub(crate) fn pinning(&self) -> Result<&Pinning, NodeError> {
-        self.inner.pinning.as_deref().ok_or_else(|| NodeError::Offline { repo: self.inner.config.repo.clone() })
+        self.inner
+            .pinning
+            .as_deref()
+            .ok_or_else(|| NodeError::Offline {
+                repo: self.inner.config.repo.clone(),
+            })
     }
 
     /// IPNS names with their keys, and DNSLink.
@@ -156,12 +168,21 @@ impl Node {
 
     /// The services that need a network; [`NodeError::Offline`] when the node has none.
     pub fn online(&self) -> Result<&Online, NodeError> {
-        self.inner.online.as_ref().ok_or_else(|| NodeError::Offline { repo: self.inner.config.repo.clone() })
+        self.inner
+            .online
+            .as_ref()
+            .ok_or_else(|| NodeError::Offline {
+                repo: self.inner.config.repo.clone(),
+            })
     }
 
     /// The listen addresses of the swarm, without `/p2p/…`; empty without a network.
     pub fn swarm_addresses(&self) -> Vec<Multiaddr> {
-        self.inner.online.as_ref().map(|o| o.net.peers().listen_addrs()).unwrap_or_default()
+        self.inner
+            .online
+            .as_ref()
+            .map(|o| o.net.peers().listen_addrs())
+            .unwrap_or_default()
     }
 
     /// Messages for the operator about the start, such as a port in use.
@@ -176,12 +197,21 @@ impl Node {
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
         if let Some(member) = cluster.membership() {
             if member.cluster != token.cluster {
-                return Err(NodeError::OtherCluster { role: member.role, cluster: member.cluster.to_string() });
+                return Err(NodeError::OtherCluster {
+                    role: member.role,
+                    cluster: member.cluster.to_string(),
+                });
             }
-            let met = if join.addresses.is_empty() { Ok(()) } else { cluster.meet(join.addresses.clone()).await };
+            let met = if join.addresses.is_empty() {
+                Ok(())
+            } else {
+                cluster.meet(join.addresses.clone()).await
+            };
             if !cluster.was_removed().await {
                 match join.role.unwrap_or(token.role) {
-                    asked if asked == member.role => tracing::info!(role = %asked, "already a member of this cluster"),
+                    asked if asked == member.role => {
+                        tracing::info!(role = %asked, "already a member of this cluster")
+                    }
                     asked => tracing::warn!(
                         "this node is a {} already and stays one; on a master, 'ipfs-kit cluster set-role {} {asked}' changes that",
                         member.role,
@@ -195,7 +225,9 @@ impl Node {
             }
         }
         let role = join.role.unwrap_or(token.role);
-        cluster.join_unless_returning(join.addresses.clone(), &token, role).await?;
+        cluster
+            .join_unless_returning(join.addresses.clone(), &token, role)
+            .await?;
         self.apply_storage_limit()
     }
 
@@ -225,8 +257,12 @@ impl Node {
         let files = self.inner.content.files();
         match tokio::time::timeout(FLUSH_LIMIT, files.settle()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "changes of the files tree that were not flushed are lost"),
-            Err(_) => tracing::warn!("changes of the files tree that were not flushed are lost: it was busy"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "changes of the files tree that were not flushed are lost")
+            }
+            Err(_) => tracing::warn!(
+                "changes of the files tree that were not flushed are lost: it was busy"
+            ),
         }
 
         let pins = self.inner.repo.pins();

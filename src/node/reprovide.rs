@@ -14,7 +14,9 @@ pub fn pages(repo: Repo) -> RootPages {
         Box::pin(async move {
             // Reading pins is blocking I/O.
             let reader = repo.clone();
-            let roots = crate::base::spawn_blocking(move || page(&reader, after, limit)).await.unwrap_or_default();
+            let roots = crate::base::spawn_blocking(move || page(&reader, after, limit))
+                .await
+                .unwrap_or_default();
             with_links_of_manifests(&repo, roots).await
         })
     })
@@ -42,12 +44,18 @@ fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
     let failed = |error| tracing::warn!(%error, "the roots to reprovide cannot be read");
     let is_pin = after.is_none_or(|cid| matches!(pins.get(&cid), Ok(Some(_))));
     if is_pin {
-        let page = pins.list(after.as_ref(), limit).map_err(failed).unwrap_or_default();
+        let page = pins
+            .list(after.as_ref(), limit)
+            .map_err(failed)
+            .unwrap_or_default();
         if !page.is_empty() {
             return page.into_iter().map(|pin| pin.cid).collect();
         }
     }
-    let holds = pins.holds_after(None, None, usize::MAX).map_err(failed).unwrap_or_default();
+    let holds = pins
+        .holds_after(None, None, usize::MAX)
+        .map_err(failed)
+        .unwrap_or_default();
     let mut held: Vec<Cid> = holds.into_iter().map(|hold| hold.root).collect();
     held.retain(|cid| matches!(pins.get(cid), Ok(None)));
     held.sort_unstable();

@@ -46,15 +46,24 @@ pub(super) fn http(
     net: &Net,
     routing: &Routing,
 ) -> Result<HttpRouting, NodeError> {
-    let mut options = retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
-    options.ca_file = options.ca_file.map(|file| Config::new(repo.dir()).path(&file, std::env::var_os("HOME")));
-    HttpRouting::new(net.clone(), routing.clone(), options)
-        .map_err(|error| ConfigError::Setting { reason: format!("retrieval.ca_file: {error}") }.into())
+    let mut options =
+        retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
+    options.ca_file = options
+        .ca_file
+        .map(|file| Config::new(repo.dir()).path(&file, std::env::var_os("HOME")));
+    HttpRouting::new(net.clone(), routing.clone(), options).map_err(|error| {
+        ConfigError::Setting {
+            reason: format!("retrieval.ca_file: {error}"),
+        }
+        .into()
+    })
 }
 
 /// Lets `names` use the delegated routers.
 pub(super) fn add_routers(names: &Names, online: Option<&Online>) {
-    let routers = online.into_iter().flat_map(|online| online.exchange.http().routers());
+    let routers = online
+        .into_iter()
+        .flat_map(|online| online.exchange.http().routers());
     for router in routers.filter(|router| router.is_general()) {
         names.add_router(router.clone());
     }
@@ -86,7 +95,11 @@ impl Locator for ClusterLocator {
                 peers: located.peers,
                 is_spread: located.is_spread,
             });
-            Some(Placement { peers: location.peers, pin: location.above.last().copied(), parts: parts.collect() })
+            Some(Placement {
+                peers: location.peers,
+                pin: location.above.last().copied(),
+                parts: parts.collect(),
+            })
         })
     }
 }

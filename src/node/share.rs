@@ -49,19 +49,31 @@ impl Node {
     pub(crate) fn sign_link(&self, root: Cid, expires_ms: u64) -> Option<String> {
         let keypair = self.repo().keypair();
         let signature = keypair.sign(&signed_bytes(&root, expires_ms)).ok()?;
-        let link = Link(root, expires_ms, keypair.public().encode_protobuf().into(), signature.into());
-        Some(format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&cbor::to_vec(&link))))
+        let link = Link(
+            root,
+            expires_ms,
+            keypair.public().encode_protobuf().into(),
+            signature.into(),
+        );
+        Some(format!(
+            "{PREFIX}{}",
+            BASE64URL_NOPAD.encode(&cbor::to_vec(&link))
+        ))
     }
 
     /// The root of a link, given as the text after [`PREFIX`].
     pub(crate) fn verify_link(&self, text: &str) -> Result<Cid, LinkError> {
-        let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_| LinkError::Invalid)?;
+        let bytes = BASE64URL_NOPAD
+            .decode(text.as_bytes())
+            .map_err(|_| LinkError::Invalid)?;
         let Link(root, expires_ms, key, signature) =
             cbor::from_slice(&bytes, MAX_LINK_BYTES).map_err(|_| LinkError::Invalid)?;
         let key = PublicKey::try_decode_protobuf(&key).map_err(|_| LinkError::Invalid)?;
 
         let signer = key.to_peer_id();
-        let is_member = self.online().is_ok_and(|online| online.net.filter().admitted().peers.contains(&signer));
+        let is_member = self
+            .online()
+            .is_ok_and(|online| online.net.filter().admitted().peers.contains(&signer));
         if signer != self.peer_id() && !is_member {
             return Err(LinkError::UnknownSigner);
         }

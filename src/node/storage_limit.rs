@@ -40,7 +40,11 @@ pub fn cache_bytes(role: Option<Role>) -> u64 {
 
 /// The storage limit: the setting, else the default of the role within the available disk space.
 fn max_bytes(set: Option<u64>, role: Option<Role>, used: u64, free: u64) -> u64 {
-    set.unwrap_or_else(|| defaults(role).0.min(used.saturating_add(free) / 100 * MAX_DISK_PERCENT))
+    set.unwrap_or_else(|| {
+        defaults(role)
+            .0
+            .min(used.saturating_add(free) / 100 * MAX_DISK_PERCENT)
+    })
 }
 
 /// Sets the storage limit from the settings, the role and the free disk space.
@@ -48,7 +52,12 @@ pub fn apply(storage: &Storage, repo: &Repo) -> Result<(), NodeError> {
     let blocks = repo.blocks();
     // `Cluster::start` reports a membership file that cannot be read.
     let role = Cluster::role_on_disk(repo.dir()).unwrap_or_default();
-    let max_bytes = max_bytes(storage.max, role, blocks.stat().disk_bytes, repo.free_bytes()?);
+    let max_bytes = max_bytes(
+        storage.max,
+        role,
+        blocks.stat().disk_bytes,
+        repo.free_bytes()?,
+    );
     blocks.set_limit(Some(max_bytes), storage.watermark_percent);
     blocks.set_collects_garbage(storage.collect);
     Ok(())
@@ -64,9 +73,17 @@ struct GcTrigger {
 impl GcTrigger {
     /// Whether to collect when a put would raise `used` to `demand` bytes. A repeated collection is useless unless
     /// blocks were added since, or enough time has passed for some to be unpinned.
-    fn should_collect(&self, used: u64, demand: u64, watermark: u64, limit: u64, now: Instant) -> bool {
+    fn should_collect(
+        &self,
+        used: u64,
+        demand: u64,
+        watermark: u64,
+        limit: u64,
+        now: Instant,
+    ) -> bool {
         let useful = |(left, at): (u64, Instant)| {
-            used > left.saturating_add(limit / 100) || now.saturating_duration_since(at) >= RETRY_INTERVAL
+            used > left.saturating_add(limit / 100)
+                || now.saturating_duration_since(at) >= RETRY_INTERVAL
         };
         demand >= watermark && self.last.is_none_or(useful)
     }
@@ -74,7 +91,11 @@ impl GcTrigger {
 
 /// The timer of checks against the watermark.
 fn checks(storage: &Storage) -> Interval {
-    let mut checks = tokio::time::interval(storage.interval.unwrap_or(Duration::from_secs(u64::from(u32::MAX))));
+    let mut checks = tokio::time::interval(
+        storage
+            .interval
+            .unwrap_or(Duration::from_secs(u64::from(u32::MAX))),
+    );
     checks.reset();
     checks
 }
@@ -148,9 +169,15 @@ mod tests {
     fn a_useless_collection_is_not_repeated_at_once() {
         let mut pressure = GcTrigger::default();
         let now = time::now();
-        assert!(!pressure.should_collect(80, 89, 90, 100, now) && pressure.should_collect(80, 110, 90, 100, now));
+        assert!(
+            !pressure.should_collect(80, 89, 90, 100, now)
+                && pressure.should_collect(80, 110, 90, 100, now)
+        );
         pressure.last = Some((95, now));
-        assert!(!pressure.should_collect(96, 120, 90, 100, now) && pressure.should_collect(97, 120, 90, 100, now));
+        assert!(
+            !pressure.should_collect(96, 120, 90, 100, now)
+                && pressure.should_collect(97, 120, 90, 100, now)
+        );
         assert!(pressure.should_collect(96, 120, 90, 100, now + RETRY_INTERVAL));
         pressure.last = Some((10, now));
         assert!(pressure.should_collect(90, 91, 90, 100, now));

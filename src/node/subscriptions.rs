@@ -10,14 +10,27 @@ pub(super) struct Subscriptions {
 
 impl Subscriptions {
     pub(super) fn start(online: &Online, repo: &Repo, tasks: &Tasks) -> Self {
-        let events = Events::start(online.net.clone(), repo.pins().clone(), online.cluster.clone(), tasks);
-        Subscriptions { events, pubsub: Pubsub::new(online.net.clone(), tasks) }
+        let events = Events::start(
+            online.net.clone(),
+            repo.pins().clone(),
+            online.cluster.clone(),
+            tasks,
+        );
+        Subscriptions {
+            events,
+            pubsub: Pubsub::new(online.net.clone(), tasks),
+        }
     }
 }
 
 impl Node {
     fn subscriptions(&self) -> Result<&Subscriptions, NodeError> {
-        self.inner.subscriptions.as_ref().ok_or_else(|| NodeError::Offline { repo: self.inner.config.repo.clone() })
+        self.inner
+            .subscriptions
+            .as_ref()
+            .ok_or_else(|| NodeError::Offline {
+                repo: self.inner.config.repo.clone(),
+            })
     }
 
     pub(crate) fn events(&self) -> Result<&Events, NodeError> {

@@ -19,7 +19,10 @@ impl Node {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        self.jobs().map_err(|_| WorkError::Stopped)?.run_task(kind, input, params).await
+        self.jobs()
+            .map_err(|_| WorkError::Stopped)?
+            .run_task(kind, input, params)
+            .await
     }
 }
 
@@ -45,15 +48,28 @@ mod tests {
             Box::pin(async move {
                 context.output("half").await?;
                 started.send(context.cancel.clone()).await.unwrap();
-                if context.params.is_empty() { std::future::pending().await } else { Err(WorkError::failed("no")) }
+                if context.params.is_empty() {
+                    std::future::pending().await
+                } else {
+                    Err(WorkError::failed("no"))
+                }
             })
         }
     }
 
     async fn start(folder: &tempfile::TempDir) -> (Node, mpsc::Receiver<CancellationToken>) {
         let (started, tokens) = mpsc::channel(4);
-        let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-        (builder.task_handler("unfinished", Unfinished(started)).start().await.unwrap(), tokens)
+        let builder = Node::builder()
+            .repo(folder.path())
+            .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        (
+            builder
+                .task_handler("unfinished", Unfinished(started))
+                .start()
+                .await
+                .unwrap(),
+            tokens,
+        )
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +80,13 @@ mod tests {
             ended = node.run_task("unfinished".into(), None, [].into()) => panic!("{ended:?}"),
             _ = tokens.recv() => {}
         }
-        node.run_task("unfinished".into(), None, [("fail".into(), String::new())].into()).await.unwrap_err();
+        node.run_task(
+            "unfinished".into(),
+            None,
+            [("fail".into(), String::new())].into(),
+        )
+        .await
+        .unwrap_err();
         let released = async {
             while !node.repo().pins().holds("").unwrap().is_empty() {
                 tokio::task::yield_now().await;
@@ -78,8 +100,11 @@ mod tests {
     async fn stopping_the_node_cancels_a_task_and_its_threads() {
         let folder = tempfile::tempdir().unwrap();
         let (node, mut tokens) = start(&folder).await;
-        let running = tokio::time::timeout(GUARD, node.run_task("unfinished".into(), None, [].into()));
-        let (ended, (token, _)) = tokio::join!(running, async { (tokens.recv().await.unwrap(), node.stop().await) });
+        let running =
+            tokio::time::timeout(GUARD, node.run_task("unfinished".into(), None, [].into()));
+        let (ended, (token, _)) = tokio::join!(running, async {
+            (tokens.recv().await.unwrap(), node.stop().await)
+        });
         assert!(token.is_cancelled());
         assert!(matches!(ended, Ok(Err(WorkError::Stopped))), "{ended:?}");
     }

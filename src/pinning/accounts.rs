@@ -42,7 +42,9 @@ impl Pinning {
         if !self.is_shared() {
             return Ok(());
         }
-        let Some(other) = self.cluster.claim_account(name, is_claimed).await? else { return Ok(()) };
+        let Some(other) = self.cluster.claim_account(name, is_claimed).await? else {
+            return Ok(());
+        };
 
         let why = format!(
             "the pins of '{name}' belong to a token of the member {other}; choose another name, or for one user on \

@@ -18,7 +18,10 @@ pub struct PinningError {
 
 impl PinningError {
     pub(super) fn new(kind: Kind, message: impl Into<String>) -> Self {
-        PinningError { kind, message: message.into() }
+        PinningError {
+            kind,
+            message: message.into(),
+        }
     }
 }
 
@@ -30,7 +33,14 @@ impl HasKind for PinningError {
 
 impl From<tokio::task::JoinError> for PinningError {
     fn from(error: tokio::task::JoinError) -> Self {
-        PinningError::new(if error.is_panic() { Kind::Bug } else { Kind::Offline }, error.to_string())
+        PinningError::new(
+            if error.is_panic() {
+                Kind::Bug
+            } else {
+                Kind::Offline
+            },
+            error.to_string(),
+        )
     }
 }
 
@@ -44,4 +54,12 @@ macro_rules! passed_on {
     )*};
 }
 
-passed_on!(CidError, ClusterError, ContentError, NameError, StateError, StoreError, WebError);
+passed_on!(
+    CidError,
+    ClusterError,
+    ContentError,
+    NameError,
+    StateError,
+    StoreError,
+    WebError
+);

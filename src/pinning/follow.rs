@@ -40,17 +40,31 @@ impl Pinning {
     /// The entry that follows a path below a name, at its current content.
     pub async fn following(&self, text: &str) -> Result<Entry, PinningError> {
         if !ContentPath::is_named(text) {
-            return Err(PinningError::new(Kind::Invalid, "a pin can follow only a name: write /ipns/NAME"));
+            return Err(PinningError::new(
+                Kind::Invalid,
+                "a pin can follow only a name: write /ipns/NAME",
+            ));
         }
         let path = ContentPath::parse(text)?;
         let id = EntryId::new(FOLLOWED, &path);
         let Target { cid, record, .. } = self.target(path).await?;
-        Ok(Entry { id, record, ..Entry::new(FOLLOWED, cid) })
+        Ok(Entry {
+            id,
+            record,
+            ..Entry::new(FOLLOWED, cid)
+        })
     }
 
     async fn follow_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
-        let entry = self.cluster.state_as_leader().map(|state| state.catalog().get(&id)).transpose()?.flatten();
-        let Some(entry) = entry else { return Ok(SHORTEST_PAUSE) };
+        let entry = self
+            .cluster
+            .state_as_leader()
+            .map(|state| state.catalog().get(&id))
+            .transpose()?
+            .flatten();
+        let Some(entry) = entry else {
+            return Ok(SHORTEST_PAUSE);
+        };
         let path = ContentPath::parse(&id.key)?;
         if steps.is_multiple_of(LOOKUPS_PER_PUBLISHING)
             && let Some(record) = entry.record.clone()
@@ -68,22 +82,43 @@ impl Pinning {
             }
         };
         // An older record may outlive the one that has replaced it.
-        let sequence = |record: &Option<Bytes>| Some(Record::decode(record.as_ref()?).ok()?.sequence());
+        let sequence =
+            |record: &Option<Bytes>| Some(Record::decode(record.as_ref()?).ok()?.sequence());
         let is_stale = is_key && sequence(&record) < sequence(&entry.record);
         if !is_stale && (cid, &record) != (entry.cid, &entry.record) {
-            self.cluster.change_catalog(Change::Follow { id, from: entry.cid, to: cid, record }).await?;
+            self.cluster
+                .change_catalog(Change::Follow {
+                    id,
+                    from: entry.cid,
+                    to: cid,
+                    record,
+                })
+                .await?;
         }
-        Ok(ttl.unwrap_or(LONGEST_PAUSE).clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+        Ok(ttl
+            .unwrap_or(LONGEST_PAUSE)
+            .clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
     }
 
     async fn target(&self, path: ContentPath) -> Result<Target, PinningError> {
         let resolved = self.names.fresh().follow(path.clone()).await?;
         let record = match self.key_of(&path).await {
-            Some(name) => self.names.local().fresh().get(name).await.ok().map(|record| record.bytes().clone()),
+            Some(name) => self
+                .names
+                .local()
+                .fresh()
+                .get(name)
+                .await
+                .ok()
+                .map(|record| record.bytes().clone()),
             None => None,
         };
         let content = self.content.for_purpose(crate::content::Purpose::Cluster);
-        Ok(Target { cid: content.resolve_path(&resolved.path).await?.cid, record, ttl: resolved.ttl })
+        Ok(Target {
+            cid: content.resolve_path(&resolved.path).await?.cid,
+            record,
+            ttl: resolved.ttl,
+        })
     }
 
     /// The IPNS name of a path, or the one that its DNSLink points to.
@@ -92,6 +127,10 @@ impl Pinning {
             Root::Name(Name::Domain(_)) => self.names.step(path.clone()).await.ok()?.0.root,
             root => root.clone(),
         };
-        if let Root::Name(Name::Key(name)) = root { Some(name) } else { None }
+        if let Root::Name(Name::Key(name)) = root {
+            Some(name)
+        } else {
+            None
+        }
     }
 }

@@ -42,7 +42,13 @@ impl StateRead for Rows {
         self.0.get(TABLE, key)
     }
 
-    fn range(&self, _: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
+    fn range(
+        &self,
+        _: &'static str,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StateError> {
         self.0.range(TABLE, from, to, limit)
     }
 }
@@ -63,8 +69,13 @@ pub(super) struct LocalRequests {
 
 impl LocalRequests {
     pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
-        let (rows, (writing, holding, changed)) = (Rows(KvTables(content.repo().state().clone())), Default::default());
-        let content = content.for_purpose(Purpose::Cluster).with_timeout(BLOCK_LIMIT);
+        let (rows, (writing, holding, changed)) = (
+            Rows(KvTables(content.repo().state().clone())),
+            Default::default(),
+        );
+        let content = content
+            .for_purpose(Purpose::Cluster)
+            .with_timeout(BLOCK_LIMIT);
         let is_audited = watch::Sender::new(false);
         LocalRequests {
             copier: Copier::new(&content),
@@ -89,14 +100,23 @@ impl LocalRequests {
     }
 
     pub async fn change(&self, change: Change) -> Result<(), PinningError> {
-        self.write(move |writer| writer.apply(&change)?.map_err(|(kind, why)| PinningError::new(kind, why))).await
+        self.write(move |writer| {
+            writer
+                .apply(&change)?
+                .map_err(|(kind, why)| PinningError::new(kind, why))
+        })
+        .await
     }
 
     async fn write(
         &self,
         edit: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), PinningError> + Send + 'static,
     ) -> Result<(), PinningError> {
-        let (rows, writing, changed) = (self.rows.clone(), self.writing.clone(), self.changed.clone());
+        let (rows, writing, changed) = (
+            self.rows.clone(),
+            self.writing.clone(),
+            self.changed.clone(),
+        );
         let committing = spawn_blocking(move || {
             let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
             let (mut view, mut batch) = (Overlay::new(&rows), Batch::new());
@@ -105,7 +125,10 @@ impl LocalRequests {
             let released = writer.released;
             tables::fill(
                 &mut batch,
-                view.into_changes().into_iter().map(|(_, key, value)| (TABLE, key, value)).collect(),
+                view.into_changes()
+                    .into_iter()
+                    .map(|(_, key, value)| (TABLE, key, value))
+                    .collect(),
             );
             rows.0.0.commit(batch, Durability::Immediate)?;
             changed.notify_one();
@@ -119,12 +142,23 @@ impl LocalRequests {
 
     /// Fetches the content of a request, and holds it. It stops early when the request is deleted or over its quota.
     pub async fn fetch(&self, entry: &Entry) -> Result<Progress, PinningError> {
-        let origins = entry.request.iter().flat_map(|request| request.origins.clone()).collect();
-        self.net.peers().connect_all(origins).await.into_iter().for_each(|peer| self.content.hint(&entry.cid, peer));
+        let origins = entry
+            .request
+            .iter()
+            .flat_map(|request| request.origins.clone())
+            .collect();
+        self.net
+            .peers()
+            .connect_all(origins)
+            .await
+            .into_iter()
+            .for_each(|peer| self.content.hint(&entry.cid, peer));
         let (repo, fetched) = (self.content.repo(), PinProgress::default());
         let quota = std::future::ready(self.catalog().allowance(entry)?);
         let unwanted = async {
-            while self.catalog().get(&entry.id)?.is_some() && fetched.bytes() <= self.catalog().allowance(entry)? {
+            while self.catalog().get(&entry.id)?.is_some()
+                && fetched.bytes() <= self.catalog().allowance(entry)?
+            {
                 tokio::time::sleep(CHECK).await;
             }
             Ok::<_, PinningError>(())
@@ -140,7 +174,9 @@ impl LocalRequests {
 
         let _holding = self.holding.read().await;
         if is_complete && self.catalog().keeps(&entry.cid)? {
-            repo.pins().hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid).await?;
+            repo.pins()
+                .hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid)
+                .await?;
             repo.pins().unlist_copy(entry.cid)?;
             self.content.announce_later(&entry.cid).await;
         }
@@ -149,7 +185,11 @@ impl LocalRequests {
             Some(CopyFailure::OverQuota { bytes }) => bytes,
             _ => fetched.bytes(),
         };
-        Ok(Progress { is_complete, bytes, error: error.map(|error| error.to_string()) })
+        Ok(Progress {
+            is_complete,
+            bytes,
+            error: error.map(|error| error.to_string()),
+        })
     }
 
     /// Ends the hold on a root unless a request keeps it, or the cluster that took the request has yet to copy it.
@@ -159,14 +199,22 @@ impl LocalRequests {
             return Ok(false);
         }
         if is_shared(&self.cluster, self.content.repo().dir())
-            && self.cluster.pin_status(root).await?.is_some_and(|pin| pin.complete() < pin.min as usize)
+            && self
+                .cluster
+                .pin_status(root)
+                .await?
+                .is_some_and(|pin| pin.complete() < pin.min as usize)
         {
             return Ok(false);
         }
         let _releasing = self.holding.write().await;
         let is_unused = !self.catalog().keeps(&root)?;
         if is_unused {
-            self.content.repo().pins().release_and_reclaim(&Owner::new(OwnerKind::Request, root)).await?;
+            self.content
+                .repo()
+                .pins()
+                .release_and_reclaim(&Owner::new(OwnerKind::Request, root))
+                .await?;
             self.content.repo().blocks().end_generation();
         }
         Ok(is_unused)
@@ -176,7 +224,11 @@ impl LocalRequests {
     pub async fn release_unused(&self) -> Result<bool, PinningError> {
         let (mut after, mut remains) = (None, false);
         loop {
-            let mut page = self.content.repo().pins().holds_after(Some(OwnerKind::Request), after.as_ref(), PAGE)?;
+            let mut page = self.content.repo().pins().holds_after(
+                Some(OwnerKind::Request),
+                after.as_ref(),
+                PAGE,
+            )?;
             for hold in &page {
                 remains |= !self.release(hold.root).await?;
             }
@@ -191,7 +243,12 @@ impl LocalRequests {
     /// Moves the requests into the cluster that this node has founded or joined. They keep their ids, whatever the quota.
     pub async fn hand_over(&self) -> Result<(), PinningError> {
         while let Some(id) = self.catalog().first(1)?.pop() {
-            let missing = || PinningError::new(Kind::Conflict, "a pin request was deleted while it was handed over");
+            let missing = || {
+                PinningError::new(
+                    Kind::Conflict,
+                    "a pin request was deleted while it was handed over",
+                )
+            };
             let holds = self.catalog().get(&id)?.ok_or_else(missing)?.history();
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
 
@@ -200,9 +257,18 @@ impl LocalRequests {
                 let mut replaces = None;
                 for mut entry in holds.into_iter().map(Box::new) {
                     entry.downgrade();
-                    entry.request.iter_mut().for_each(|request| request.max_bytes = None);
+                    entry
+                        .request
+                        .iter_mut()
+                        .for_each(|request| request.max_bytes = None);
                     let key = entry.id.key.clone();
-                    self.cluster.change_catalog(Change::Request { entry, replaces, max_pins: u64::MAX }).await?;
+                    self.cluster
+                        .change_catalog(Change::Request {
+                            entry,
+                            replaces,
+                            max_pins: u64::MAX,
+                        })
+                        .await?;
                     replaces = Some(key);
                 }
             }

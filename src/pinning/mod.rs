@@ -23,7 +23,9 @@ pub use accounts::Account;
 pub use error::PinningError;
 pub(crate) use local::transfer::{export_requests, import_requests};
 
-use crate::{base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net};
+use crate::{
+    base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net,
+};
 use local::LocalRequests;
 
 /// The pin services of a node with a network.
@@ -45,15 +47,34 @@ impl Pinning {
         options: PinOptions,
         tasks: &Tasks,
     ) -> Arc<Pinning> {
-        tasks.spawn("scrub", scrub::Scrub::new(content.clone(), &net, &options).run());
-        let reclaimer = reclaimer::Reclaimer::new(content.clone(), cluster.clone(), options.reclaim_after);
+        tasks.spawn(
+            "scrub",
+            scrub::Scrub::new(content.clone(), &net, &options).run(),
+        );
+        let reclaimer =
+            reclaimer::Reclaimer::new(content.clone(), cluster.clone(), options.reclaim_after);
         tasks.spawn("reclaiming", reclaimer.run());
-        tasks.spawn("zone and capacity", duties::publish_site(cluster.clone(), options.zone));
+        tasks.spawn(
+            "zone and capacity",
+            duties::publish_site(cluster.clone(), options.zone),
+        );
         let local = LocalRequests::new(content.clone(), net.clone(), cluster.clone());
-        let pinning = Arc::new(Pinning { content, names, net, cluster, local });
+        let pinning = Arc::new(Pinning {
+            content,
+            names,
+            net,
+            cluster,
+            local,
+        });
         tasks.spawn("pin requests", duties::fetch_requests(pinning.clone()));
-        tasks.spawn("audit of pin requests", duties::audit_requests(pinning.clone()));
-        tasks.spawn("holds of pin requests", duties::tidy_requests(pinning.clone()));
+        tasks.spawn(
+            "audit of pin requests",
+            duties::audit_requests(pinning.clone()),
+        );
+        tasks.spawn(
+            "holds of pin requests",
+            duties::tidy_requests(pinning.clone()),
+        );
         tasks.spawn("pending pins", duties::settle(pinning.clone()));
         tasks.spawn("followed names", follow::run(pinning.clone()));
         pinning

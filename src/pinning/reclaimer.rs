@@ -117,7 +117,9 @@ impl Reclaimer {
     async fn make_space(&mut self, wanted: u64) -> Result<(), PinningError> {
         let began = time::now();
         let releases = self.pins().releases();
-        let is_useless = self.exhausted.is_some_and(|(seen, until)| seen == releases && began < until);
+        let is_useless = self
+            .exhausted
+            .is_some_and(|(seen, until)| seen == releases && began < until);
         if is_useless || self.fits(wanted) {
             return Ok(());
         }
@@ -165,7 +167,8 @@ impl Reclaimer {
             if row.state == RootState::Leftover {
                 leftovers.insert(row.root);
             }
-            if Duration::from_millis(row.age_ms()) >= grace && self.pins().get(&row.root)?.is_none() {
+            if Duration::from_millis(row.age_ms()) >= grace && self.pins().get(&row.root)?.is_none()
+            {
                 rows.push(row);
             }
             tokio::task::coop::consume_budget().await;
@@ -177,17 +180,23 @@ impl Reclaimer {
         let mut verdicts = self.cluster.verdicts(roots(&rows)).await?;
         verdicts.uncopied.retain(|root| !leftovers.contains(root));
         let due: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
-            .filter_map(|(row, verdict)| (verdict.is_dispensable() || row.state == RootState::Leftover).then_some(row))
+            .filter_map(|(row, verdict)| {
+                (verdict.is_dispensable() || row.state == RootState::Leftover).then_some(row)
+            })
             .collect();
         if due.is_empty() {
             return Ok(Duration::ZERO);
         }
 
         let began = time::now();
-        let reclaimed = self.content.reclaim(due, verdicts.uncopied).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "released blocks cannot be reclaimed");
-            Default::default()
-        });
+        let reclaimed = self
+            .content
+            .reclaim(due, verdicts.uncopied)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "released blocks cannot be reclaimed");
+                Default::default()
+            });
         let took = began.elapsed();
 
         if reclaimed.blocks > 0 {

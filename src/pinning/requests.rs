@@ -27,30 +27,52 @@ const HOLDERS_PAUSE: Duration = Duration::from_millis(100);
 /// Whether the cluster keeps this node's requests. The repo also knows that while the node switches its role.
 pub(super) fn is_shared(cluster: &Cluster, repo: &std::path::Path) -> bool {
     let role = *cluster.watch_role().borrow();
-    role.or_else(|| Cluster::role_on_disk(repo).ok().flatten()).is_some_and(|role| role != Role::Leecher)
+    role.or_else(|| Cluster::role_on_disk(repo).ok().flatten())
+        .is_some_and(|role| role != Role::Leecher)
 }
 
 impl Pinning {
     /// Adds a request, in place of the one with the id `replaces`.
-    pub async fn add(&self, account: &Account, pin: Pin, replaces: Option<String>) -> Result<PinStatus, PinningError> {
+    pub async fn add(
+        &self,
+        account: &Account,
+        pin: Pin,
+        replaces: Option<String>,
+    ) -> Result<PinStatus, PinningError> {
         let (root, created_ms) = (cid::parse(&pin.cid)?, self.cluster.time_in(Duration::ZERO));
         // In the order of their times, in which a node hands them over to a cluster.
-        let key = format!("{created_ms:012x}{}", HEXLOWER.encode(&random::bytes::<10>()));
+        let key = format!(
+            "{created_ms:012x}{}",
+            HEXLOWER.encode(&random::bytes::<10>())
+        );
         let (state, origins) = (RequestState::Pinning, origins(&pin.origins)?);
         let entry = Entry {
             id: EntryId::new(&account.owner(), &key),
             created_ms,
             name: pin.name,
             labels: pin.meta,
-            request: Some(PinRequest { state, origins, bytes: 0, max_bytes: account.max_bytes, reason: None }),
+            request: Some(PinRequest {
+                state,
+                origins,
+                bytes: 0,
+                max_bytes: account.max_bytes,
+                reason: None,
+            }),
             ..Entry::new("", root)
         };
-        entry.check().map_err(|why| PinningError::new(Kind::Invalid, why))?;
+        entry
+            .check()
+            .map_err(|why| PinningError::new(Kind::Invalid, why))?;
         if let Some(old) = &replaces {
             self.entry(account, old).await?;
         }
         let max_pins = account.max_pins.unwrap_or(DEFAULT_MAX_PINS);
-        self.change(Change::Request { entry: Box::new(entry), replaces, max_pins }).await?;
+        self.change(Change::Request {
+            entry: Box::new(entry),
+            replaces,
+            max_pins,
+        })
+        .await?;
         self.status_of(account, &key).await
     }
 
@@ -62,25 +84,49 @@ impl Pinning {
     async fn status_of(&self, account: &Account, key: &str) -> Result<PinStatus, PinningError> {
         let (entry, mut delegates) = (self.entry(account, key).await?, Vec::new());
         if entry.is_pending() && self.is_shared() {
-            delegates = tokio::time::timeout(HOLDERS_WAIT, self.holders(entry.cid)).await.unwrap_or_default();
+            delegates = tokio::time::timeout(HOLDERS_WAIT, self.holders(entry.cid))
+                .await
+                .unwrap_or_default();
         }
-        Ok(status(entry, &if delegates.is_empty() { self.addresses() } else { delegates }))
+        Ok(status(
+            entry,
+            &if delegates.is_empty() {
+                self.addresses()
+            } else {
+                delegates
+            },
+        ))
     }
 
     pub async fn remove(&self, account: &Account, key: &str) -> Result<(), PinningError> {
-        self.change(Change::Remove(vec![self.entry(account, key).await?.id])).await
+        self.change(Change::Remove(vec![self.entry(account, key).await?.id]))
+            .await
     }
 
-    pub async fn list(&self, account: &Account, query: RequestQuery) -> Result<PinResults, PinningError> {
+    pub async fn list(
+        &self,
+        account: &Account,
+        query: RequestQuery,
+    ) -> Result<PinResults, PinningError> {
         self.local.audited().await?;
-        let query = RequestQuery { owner: account.owner(), ..query };
+        let query = RequestQuery {
+            owner: account.owner(),
+            ..query
+        };
         let page = match self.is_shared() {
             true => self.cluster.pin_requests(query).await?,
             false => self.local.requests(query).await?,
         };
         let delegates = self.addresses();
-        let results = page.entries.into_iter().map(|entry| status(entry, &delegates)).collect();
-        Ok(PinResults { count: page.count, results })
+        let results = page
+            .entries
+            .into_iter()
+            .map(|entry| status(entry, &delegates))
+            .collect();
+        Ok(PinResults {
+            count: page.count,
+            results,
+        })
     }
 
     /// This node's addresses, with its peer ID.
@@ -89,13 +135,19 @@ impl Pinning {
         if addrs.is_empty() {
             addrs.push(Multiaddr::empty());
         }
-        addrs.into_iter().filter_map(|address| address.with_p2p(self.net.local_peer()).ok()).take(MAX_ADDRS).collect()
+        addrs
+            .into_iter()
+            .filter_map(|address| address.with_p2p(self.net.local_peer()).ok())
+            .take(MAX_ADDRS)
+            .collect()
     }
 
     async fn holders(&self, root: Cid) -> Vec<Multiaddr> {
         loop {
             match self.cluster.pin_details(root).await {
-                Ok(Some(pin)) if pin.status.replicas.is_empty() => tokio::time::sleep(HOLDERS_PAUSE).await,
+                Ok(Some(pin)) if pin.status.replicas.is_empty() => {
+                    tokio::time::sleep(HOLDERS_PAUSE).await
+                }
                 Ok(Some(pin)) => return pin.addrs,
                 _ => return Vec::new(),
             }
@@ -108,40 +160,76 @@ impl Pinning {
 
     async fn entry(&self, account: &Account, key: &str) -> Result<Entry, PinningError> {
         let id = EntryId::new(&account.owner(), key);
-        let entry = if self.is_shared() { self.cluster.entry(id).await? } else { self.local.catalog().get(&id)? };
+        let entry = if self.is_shared() {
+            self.cluster.entry(id).await?
+        } else {
+            self.local.catalog().get(&id)?
+        };
         entry.ok_or_else(|| PinningError::new(Kind::NotFound, "this token has no such pin request"))
     }
 
     async fn change(&self, change: Change) -> Result<(), PinningError> {
-        if self.is_shared() { Ok(self.cluster.change_catalog(change).await?) } else { self.local.change(change).await }
+        if self.is_shared() {
+            Ok(self.cluster.change_catalog(change).await?)
+        } else {
+            self.local.change(change).await
+        }
     }
 }
 
 /// Kubo sends all its addresses, also more than the specification allows, and may know transports that this node does not.
 fn origins(texts: &[String]) -> Result<Vec<Multiaddr>, PinningError> {
     if texts.iter().any(|text| !text.starts_with('/')) {
-        return Err(PinningError::new(Kind::Invalid, "an origin is a multiaddr such as /ip4/HOST/tcp/4001/p2p/PEER"));
+        return Err(PinningError::new(
+            Kind::Invalid,
+            "an origin is a multiaddr such as /ip4/HOST/tcp/4001/p2p/PEER",
+        ));
     }
     let fitting = texts.iter().filter(|text| text.len() <= MAX_ORIGIN_BYTES);
-    Ok(fitting.filter_map(|text| text.parse().ok()).take(MAX_ADDRS).collect())
+    Ok(fitting
+        .filter_map(|text| text.parse().ok())
+        .take(MAX_ADDRS)
+        .collect())
 }
 
 fn status(entry: Entry, delegates: &[Multiaddr]) -> PinStatus {
-    let texts = |addrs: &[Multiaddr]| Vec::from_iter(addrs.iter().take(MAX_ADDRS).map(Multiaddr::to_string));
-    let origins = entry.request.as_ref().map(|request| texts(&request.origins)).unwrap_or_default();
+    let texts = |addrs: &[Multiaddr]| {
+        Vec::from_iter(addrs.iter().take(MAX_ADDRS).map(Multiaddr::to_string))
+    };
+    let origins = entry
+        .request
+        .as_ref()
+        .map(|request| texts(&request.origins))
+        .unwrap_or_default();
     let (status, info) = match entry.request {
-        Some(PinRequest { state: RequestState::Pinned, bytes, .. }) => {
-            ("pinned", Some(("dag_size", bytes.to_string())))
-        }
-        Some(PinRequest { reason: Some(reason), .. }) => ("failed", Some(("status_details", reason))),
+        Some(PinRequest {
+            state: RequestState::Pinned,
+            bytes,
+            ..
+        }) => ("pinned", Some(("dag_size", bytes.to_string()))),
+        Some(PinRequest {
+            reason: Some(reason),
+            ..
+        }) => ("failed", Some(("status_details", reason))),
         _ => ("pinning", None),
     };
     PinStatus {
         requestid: entry.id.key,
         status: status.into(),
-        created: format!("{:.3}", Timestamp::from_millisecond(entry.created_ms as i64).unwrap_or(Timestamp::MAX)),
-        pin: Pin { cid: entry.cid.to_string(), name: entry.name, origins, meta: entry.labels },
+        created: format!(
+            "{:.3}",
+            Timestamp::from_millisecond(entry.created_ms as i64).unwrap_or(Timestamp::MAX)
+        ),
+        pin: Pin {
+            cid: entry.cid.to_string(),
+            name: entry.name,
+            origins,
+            meta: entry.labels,
+        },
         delegates: texts(delegates),
-        info: info.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        info: info
+            .into_iter()
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect(),
     }
 }

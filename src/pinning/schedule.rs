@@ -42,7 +42,8 @@ pub(super) async fn run<'a>(
     let mut steps = FuturesUnordered::new();
     loop {
         let began = time::now();
-        let ids = list(MAX_LISTED).inspect_err(|error| tracing::error!(%error, "the catalog of pins cannot be read"));
+        let ids = list(MAX_LISTED)
+            .inspect_err(|error| tracing::error!(%error, "the catalog of pins cannot be read"));
         let with_turn = |id: EntryId| turns.remove_entry(&id).unwrap_or((id, Turn::default()));
         turns = ids.unwrap_or_default().into_iter().map(with_turn).collect();
         if turns.is_empty() && running.is_empty() {
@@ -59,10 +60,16 @@ pub(super) async fn run<'a>(
                 Some(ended) = steps.next() => ended,
                 () = tokio::time::sleep_until(deadline) => break,
             };
-            let pause = pause.inspect_err(|error| tracing::debug!(?id, %error, "a pin is tried again"));
+            let pause =
+                pause.inspect_err(|error| tracing::debug!(?id, %error, "a pin is tried again"));
             running.remove(&id);
             let due = time::since_boot() + pause.unwrap_or(AFTER_ERROR);
-            turns.entry(id).and_modify(|turn| *turn = Turn { due, steps: turn.steps.wrapping_add(1) });
+            turns.entry(id).and_modify(|turn| {
+                *turn = Turn {
+                    due,
+                    steps: turn.steps.wrapping_add(1),
+                }
+            });
         }
     }
 }
@@ -71,17 +78,28 @@ pub(super) async fn run<'a>(
 type Queues = BTreeMap<String, Vec<EntryId>>;
 
 fn due(turns: &HashMap<EntryId, Turn>, running: &HashSet<EntryId>, now: Duration) -> Queues {
-    let mut due = Vec::from_iter(turns.iter().filter(|(id, turn)| turn.due <= now && !running.contains(id)));
+    let mut due = Vec::from_iter(
+        turns
+            .iter()
+            .filter(|(id, turn)| turn.due <= now && !running.contains(id)),
+    );
     due.sort_unstable_by_key(|(id, turn)| (turn.due, *id));
     let mut queues = Queues::new();
-    due.into_iter().rev().for_each(|(id, _)| queues.entry(id.owner.clone()).or_default().push(id.clone()));
+    due.into_iter()
+        .rev()
+        .for_each(|(id, _)| queues.entry(id.owner.clone()).or_default().push(id.clone()));
     queues
 }
 
 /// The next entry of the owner with the fewest running steps, if the limits allow one.
 fn next(queues: &mut Queues, running: &HashSet<EntryId>) -> Option<EntryId> {
     queues.retain(|_, queue| !queue.is_empty());
-    let loads = queues.iter_mut().map(|(owner, queue)| (running.iter().filter(|id| id.owner == *owner).count(), queue));
+    let loads = queues.iter_mut().map(|(owner, queue)| {
+        (
+            running.iter().filter(|id| id.owner == *owner).count(),
+            queue,
+        )
+    });
     let (load, queue) = loads.min_by_key(|(load, _)| *load)?;
     queue.pop_if(|_| load < MAX_RUNNING_PER_OWNER && running.len() < MAX_RUNNING)
 }

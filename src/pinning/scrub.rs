@@ -51,17 +51,32 @@ impl Scrub {
     pub fn new(content: Content, net: &Net, options: &PinOptions) -> Scrub {
         let counter = |name: &str, about: &str| {
             let counter: Counter = Counter::default();
-            net.metrics().lock().unwrap_or_else(PoisonError::into_inner).register(name, about, counter.clone());
+            net.metrics()
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .register(name, about, counter.clone());
             counter
         };
         Scrub {
             content,
             rate: options.scrub_rate,
             interval: options.scrub_interval,
-            bytes: counter("ipfs_kit_scrub_bytes", "Bytes of intact blocks that the scrub has hashed"),
-            damaged: counter("ipfs_kit_scrub_damaged_blocks", "Damaged blocks that the scrub has found"),
-            repaired: counter("ipfs_kit_scrub_repaired_blocks", "Damaged blocks that it has replaced"),
-            passes: counter("ipfs_kit_scrub_passes", "Its completed passes over all blocks"),
+            bytes: counter(
+                "ipfs_kit_scrub_bytes",
+                "Bytes of intact blocks that the scrub has hashed",
+            ),
+            damaged: counter(
+                "ipfs_kit_scrub_damaged_blocks",
+                "Damaged blocks that the scrub has found",
+            ),
+            repaired: counter(
+                "ipfs_kit_scrub_repaired_blocks",
+                "Damaged blocks that it has replaced",
+            ),
+            passes: counter(
+                "ipfs_kit_scrub_passes",
+                "Its completed passes over all blocks",
+            ),
         }
     }
 
@@ -70,10 +85,21 @@ impl Scrub {
             return;
         }
         loop {
-            let pause = self.turn().await.inspect_err(|error| tracing::warn!(%error, "the scrub continues later"));
+            let pause = self
+                .turn()
+                .await
+                .inspect_err(|error| tracing::warn!(%error, "the scrub continues later"));
             tokio::time::sleep(pause.unwrap_or(RETRY).min(RETRY)).await;
             // With those that reads have found. Right after a start there would be no peer to ask.
-            self.repair(self.content.repo().blocks().lost().await.unwrap_or_default()).await;
+            self.repair(
+                self.content
+                    .repo()
+                    .blocks()
+                    .lost()
+                    .await
+                    .unwrap_or_default(),
+            )
+            .await;
             if let Err(error) = Box::pin(self.content.heal_archived(FETCH_LIMIT)).await {
                 tracing::warn!(%error, "archived content is not repaired");
             }
@@ -83,7 +109,8 @@ impl Scrub {
     /// Makes a pass if one is due. Returns the time until the next.
     async fn turn(&self) -> Result<Duration, PinningError> {
         let stored = self.content.repo().soft().get(TABLE, KEY)?;
-        let position = stored.and_then(|bytes| cbor::from_slice::<Position>(&bytes, bytes.len()).ok());
+        let position =
+            stored.and_then(|bytes| cbor::from_slice::<Position>(&bytes, bytes.len()).ok());
         if let Some(position) = position {
             // A clock that was set back does not postpone it for long.
             let waited = Duration::from_millis(time::unix_ms().abs_diff(position.ended_ms));
@@ -93,16 +120,28 @@ impl Scrub {
             self.content.repo().blocks().check_archive().await;
             self.pass(position).await?;
         }
-        self.save(Position { ended_ms: time::unix_ms(), next: None }).await?;
+        self.save(Position {
+            ended_ms: time::unix_ms(),
+            next: None,
+        })
+        .await?;
         Ok(self.interval)
     }
 
     async fn pass(&self, position: Position) -> Result<(), PinningError> {
-        let (blocks, (segment, offset)) = (self.content.repo().blocks(), position.next.unwrap_or_default());
-        let (mut next, end, mut saved) = (Some(Cursor { segment, offset }), blocks.end(), time::now());
+        let (blocks, (segment, offset)) = (
+            self.content.repo().blocks(),
+            position.next.unwrap_or_default(),
+        );
+        let (mut next, end, mut saved) =
+            (Some(Cursor { segment, offset }), blocks.end(), time::now());
         while let Some(from) = next.filter(|next| *next < end) {
             if saved.elapsed() >= SAVE_INTERVAL {
-                self.save(Position { next: Some((from.segment, from.offset)), ..position }).await?;
+                self.save(Position {
+                    next: Some((from.segment, from.offset)),
+                    ..position
+                })
+                .await?;
                 saved = time::now();
             }
             let began = time::timer_now();
@@ -112,7 +151,10 @@ impl Scrub {
             self.damaged.inc_by(report.damaged.len() as u64);
             self.repair(report.damaged).await;
             let cost = report.bytes.max(PAGE as u64 * MIN_BLOCK_BYTES);
-            tokio::time::sleep_until(began + Duration::from_secs_f64(cost as f64 / self.rate as f64)).await;
+            tokio::time::sleep_until(
+                began + Duration::from_secs_f64(cost as f64 / self.rate as f64),
+            )
+            .await;
         }
         self.passes.inc();
         Ok(())
@@ -123,12 +165,18 @@ impl Scrub {
             match self.content.heal(damage, FETCH_LIMIT).await {
                 Ok(fault) if fault.mended => _ = self.repaired.inc(),
                 Ok(fault) => {
-                    tracing::warn!(file = fault.file, reason = fault.reason, "a damaged block is not repaired")
+                    tracing::warn!(
+                        file = fault.file,
+                        reason = fault.reason,
+                        "a damaged block is not repaired"
+                    )
                 }
                 Err(error) => tracing::warn!(%error, "a damaged block is not repaired"),
             }
         };
-        stream::iter(damaged).for_each_concurrent(CONCURRENT_REPAIRS, repair).await;
+        stream::iter(damaged)
+            .for_each_concurrent(CONCURRENT_REPAIRS, repair)
+            .await;
     }
 
     async fn save(&self, position: Position) -> Result<(), PinningError> {

@@ -11,7 +11,11 @@ pub enum PluginError {
     #[error("there is no plugin {0:?}; 'ipfs-kit plugin list' shows those of the settings file")]
     Unknown(String),
     #[error("the plugin {name} has no method {method:?}; it has {offered:?}")]
-    NoMethod { name: String, method: String, offered: Vec<String> },
+    NoMethod {
+        name: String,
+        method: String,
+        offered: Vec<String>,
+    },
     #[error("the plugin {0} is disabled; start it with 'ipfs-kit plugin enable {0}'")]
     Disabled(String),
     #[error("the plugin {name} has failed, and will be started again: {reason}")]
@@ -21,13 +25,20 @@ pub enum PluginError {
     #[error("the plugin {0} did not answer in time; see its 'timeout' in the settings")]
     Late(String),
     #[error("{name}.{method} failed: {reason}")]
-    Method { name: String, method: String, reason: String },
+    Method {
+        name: String,
+        method: String,
+        reason: String,
+    },
 }
 
 impl PluginError {
     pub(super) fn down(status: &PluginStatus) -> PluginError {
         match status.enabled {
-            true => PluginError::Down { name: status.name.clone(), reason: status.error.clone().unwrap_or_default() },
+            true => PluginError::Down {
+                name: status.name.clone(),
+                reason: status.error.clone().unwrap_or_default(),
+            },
             false => PluginError::Disabled(status.name.clone()),
         }
     }

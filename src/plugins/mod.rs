@@ -107,30 +107,52 @@ impl Plugins {
             let status = watch::Sender::new(PluginStatus {
                 name: spec.name.clone(),
                 enabled: spec.is_enabled(),
-                state: if spec.is_enabled() { State::Starting } else { State::Disabled },
+                state: if spec.is_enabled() {
+                    State::Starting
+                } else {
+                    State::Disabled
+                },
                 methods: Vec::new(),
                 scopes: spec.scopes(),
                 failures: 0,
                 error: None,
             });
             let (calls, queue) = mpsc::channel(QUEUE);
-            let plugin = Arc::new(Plugin { spec: spec.clone(), status, calls });
-            tasks.spawn_graceful("plugin", Supervisor::new(plugin.clone(), host.clone(), queue, tasks.clone()).run());
+            let plugin = Arc::new(Plugin {
+                spec: spec.clone(),
+                status,
+                calls,
+            });
+            tasks.spawn_graceful(
+                "plugin",
+                Supervisor::new(plugin.clone(), host.clone(), queue, tasks.clone()).run(),
+            );
             plugin
         };
         Plugins(specs.iter().map(start).collect())
     }
 
     pub fn list(&self) -> Vec<PluginStatus> {
-        self.0.iter().map(|plugin| plugin.status.borrow().clone()).collect()
+        self.0
+            .iter()
+            .map(|plugin| plugin.status.borrow().clone())
+            .collect()
     }
 
     /// Starts or stops a plugin, and waits until that has happened or failed.
-    pub async fn set_enabled(&self, name: &str, enabled: bool) -> Result<PluginStatus, PluginError> {
+    pub async fn set_enabled(
+        &self,
+        name: &str,
+        enabled: bool,
+    ) -> Result<PluginStatus, PluginError> {
         let plugin = self.find(name)?;
         plugin.status.send_modify(|status| status.enabled = enabled);
         let status = plugin.settled().await;
-        if status.state == State::Failed { Err(PluginError::down(&status)) } else { Ok(status) }
+        if status.state == State::Failed {
+            Err(PluginError::down(&status))
+        } else {
+            Ok(status)
+        }
     }
 
     pub async fn call(&self, call: PluginCall) -> Result<Value, PluginError> {
@@ -141,10 +163,17 @@ impl Plugins {
             return Err(PluginError::down(&status));
         }
         if !status.methods.contains(&call.method) {
-            return Err(PluginError::NoMethod { name: name(), method: call.method, offered: status.methods });
+            return Err(PluginError::NoMethod {
+                name: name(),
+                method: call.method,
+                offered: status.methods,
+            });
         }
         let (reply, replied) = oneshot::channel();
-        plugin.calls.try_send((call, reply)).map_err(|_| PluginError::Busy(name()))?;
+        plugin
+            .calls
+            .try_send((call, reply))
+            .map_err(|_| PluginError::Busy(name()))?;
         // As long for the queue as for the call itself.
         match tokio::time::timeout(2 * plugin.spec.timeout(), replied).await {
             Ok(Ok(result)) => result,
@@ -154,15 +183,24 @@ impl Plugins {
     }
 
     fn find(&self, name: &str) -> Result<&Arc<Plugin>, PluginError> {
-        self.0.iter().find(|plugin| plugin.spec.name == name).ok_or_else(|| PluginError::Unknown(name.into()))
+        self.0
+            .iter()
+            .find(|plugin| plugin.spec.name == name)
+            .ok_or_else(|| PluginError::Unknown(name.into()))
     }
 }
 
 impl Plugin {
     /// Its status when it is neither starting nor stopping, which both have time limits.
     async fn settled(&self) -> PluginStatus {
-        let is_settled =
-            |now: &PluginStatus| now.state != State::Starting && now.enabled != (now.state == State::Disabled);
-        self.status.subscribe().wait_for(is_settled).await.expect("the plugin has the sender").clone()
+        let is_settled = |now: &PluginStatus| {
+            now.state != State::Starting && now.enabled != (now.state == State::Disabled)
+        };
+        self.status
+            .subscribe()
+            .wait_for(is_settled)
+            .await
+            .expect("the plugin has the sender")
+            .clone()
     }
 }

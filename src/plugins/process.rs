@@ -62,18 +62,39 @@ impl Process {
         let (words, credential) = (spec.command(), (host.issue)(spec).map_err(Fault::Start)?);
         let mut command = Command::new(&words[0]);
         for (name, _) in std::env::vars_os() {
-            if PRIVATE_PREFIXES.iter().any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes())) {
+            if PRIVATE_PREFIXES
+                .iter()
+                .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
+            {
                 command.env_remove(name);
             }
         }
-        command.env("IPFS_KIT_API_URL", &host.api_url).env("IPFS_KIT_API_TOKEN", &credential.secret);
-        command.args(&words[1..]).current_dir(&host.folder).process_group(0).kill_on_drop(true);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| Fault::Start(format!("{}: {error}", words[0])))?;
-        let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
+        command
+            .env("IPFS_KIT_API_URL", &host.api_url)
+            .env("IPFS_KIT_API_TOKEN", &credential.secret);
+        command
+            .args(&words[1..])
+            .current_dir(&host.folder)
+            .process_group(0)
+            .kill_on_drop(true);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let mut child = command
+            .spawn()
+            .map_err(|error| Fault::Start(format!("{}: {error}", words[0])))?;
+        let pipes = child
+            .stdin
+            .take()
+            .zip(child.stdout.take())
+            .zip(child.stderr.take());
         let ((input, output), errors) = pipes.expect("all three are piped");
         let (last, last_logged) = watch::channel(String::new());
-        let log = tasks.spawn_graceful("plugin log", log(spec.name.clone(), errors, credential.secret.clone(), last));
+        let log = tasks.spawn_graceful(
+            "plugin log",
+            log(spec.name.clone(), errors, credential.secret.clone(), last),
+        );
         Ok(Process {
             _group: Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed()))),
             child,
@@ -86,23 +107,39 @@ impl Process {
     }
 
     /// Sends `{"KIND": JSON}`; returns the plugin's result, or its error.
-    pub async fn request(&mut self, kind: &str, json: &str, limit: Duration) -> Result<Result<Value, String>, Fault> {
+    pub async fn request(
+        &mut self,
+        kind: &str,
+        json: &str,
+        limit: Duration,
+    ) -> Result<Result<Value, String>, Fault> {
         let exchange = async {
             // Reading tells why a write has failed.
-            let _ = self.input.write_all(format!("{{\"{kind}\":{json}}}\n").as_bytes()).await;
+            let _ = self
+                .input
+                .write_all(format!("{{\"{kind}\":{json}}}\n").as_bytes())
+                .await;
             self.line().await
         };
-        let line = tokio::time::timeout(limit, exchange).await.map_err(|_| Fault::Late(limit))??;
+        let line = tokio::time::timeout(limit, exchange)
+            .await
+            .map_err(|_| Fault::Late(limit))??;
         match serde_json::from_str(&line) {
             Ok(Reply::Result(value)) => Ok(Ok(value)),
             Ok(Reply::Error(text)) => Ok(Err(harmless(&text, &self.credential.secret))),
-            Err(_) => Err(Fault::Protocol(r#"a reply is {"result": VALUE} or {"error": TEXT}, on one line"#.into())),
+            Err(_) => Err(Fault::Protocol(
+                r#"a reply is {"result": VALUE} or {"error": TEXT}, on one line"#.into(),
+            )),
         }
     }
 
     /// Resolves when an idle process ends or writes. Cancelling it loses nothing.
     pub async fn fault(&mut self) -> Fault {
-        let unasked = || Fault::Protocol("it wrote a line without a request; messages belong on standard error".into());
+        let unasked = || {
+            Fault::Protocol(
+                "it wrote a line without a request; messages belong on standard error".into(),
+            )
+        };
         self.line().await.err().unwrap_or_else(unasked)
     }
 
@@ -120,21 +157,39 @@ impl Process {
             self.child.wait().await
         };
         let _ = tokio::time::timeout(END_LIMIT, ending).await;
-        let status = self.child.try_wait().ok().flatten().map_or("output closed".into(), |status| status.to_string());
+        let status = self
+            .child
+            .try_wait()
+            .ok()
+            .flatten()
+            .map_or("output closed".into(), |status| status.to_string());
         let last = self.last_logged.borrow();
-        Err(Fault::Ended(if last.is_empty() { status } else { format!("{status}; {}", *last) }))
+        Err(Fault::Ended(if last.is_empty() {
+            status
+        } else {
+            format!("{status}; {}", *last)
+        }))
     }
 
     /// Closes its input, which asks it to end, and kills it if it does not.
     pub async fn stop(mut self) {
         drop(self.input);
-        let _ = tokio::time::timeout(END_LIMIT, futures::future::join(self.child.wait(), self.log)).await;
+        let _ = tokio::time::timeout(
+            END_LIMIT,
+            futures::future::join(self.child.wait(), self.log),
+        )
+        .await;
     }
 }
 
 async fn log(plugin: String, errors: ChildStderr, secret: String, last: watch::Sender<String>) {
     let (mut errors, mut line) = (BufReader::new(errors), Vec::new());
-    while (&mut errors).take(MAX_TEXT_BYTES as u64).read_until(b'\n', &mut line).await.is_ok_and(|read| read > 0) {
+    while (&mut errors)
+        .take(MAX_TEXT_BYTES as u64)
+        .read_until(b'\n', &mut line)
+        .await
+        .is_ok_and(|read| read > 0)
+    {
         let text = harmless(String::from_utf8_lossy(&line).trim_end(), &secret);
         tracing::info!(%plugin, "{text}");
         last.send_replace(text);
@@ -146,5 +201,8 @@ async fn log(plugin: String, errors: ChildStderr, secret: String, last: watch::S
 /// A plugin's text as one line, without its token and without control characters.
 fn harmless(text: &str, secret: &str) -> String {
     let text = text.replace(secret, "(token)");
-    text.chars().take(MAX_TEXT_BYTES).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    text.chars()
+        .take(MAX_TEXT_BYTES)
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect()
 }

@@ -13,7 +13,10 @@ use crate::{
     events::{Reader, Topic},
 };
 
-const RESTART: Backoff = Backoff { base: Duration::from_millis(500), max: Duration::from_secs(60) };
+const RESTART: Backoff = Backoff {
+    base: Duration::from_millis(500),
+    max: Duration::from_secs(60),
+};
 /// The least time limit of a start, which may import large libraries.
 const START_LIMIT: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_secs(60);
@@ -36,8 +39,19 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub fn new(plugin: Arc<Plugin>, host: Arc<Host>, calls: mpsc::Receiver<QueuedCall>, tasks: Tasks) -> Self {
-        Supervisor { plugin, host, calls, tasks, events: None }
+    pub fn new(
+        plugin: Arc<Plugin>,
+        host: Arc<Host>,
+        calls: mpsc::Receiver<QueuedCall>,
+        tasks: Tasks,
+    ) -> Self {
+        Supervisor {
+            plugin,
+            host,
+            calls,
+            tasks,
+            events: None,
+        }
     }
 
     pub async fn run(mut self) {
@@ -77,7 +91,11 @@ impl Supervisor {
                 status.failures += 1;
             });
             self.refuse_calls();
-            in_a_row = if time::now() - started > RESTART.max { 1 } else { in_a_row + 1 };
+            in_a_row = if time::now() - started > RESTART.max {
+                1
+            } else {
+                in_a_row + 1
+            };
             tokio::time::sleep(RESTART.wait(in_a_row, random::fraction())).await;
         }
     }
@@ -100,23 +118,43 @@ impl Supervisor {
 
     async fn start(&mut self, process: &mut Process) -> Result<(), Fault> {
         let spec = &self.plugin.spec;
-        let start = json!({"name": spec.name, "config": spec.config.clone().unwrap_or_default()}).to_string();
-        let offer = process.request("start", &start, spec.timeout().max(START_LIMIT)).await?.map_err(Fault::Start)?;
-        let Offer { methods, topics } = Offer::deserialize(offer).map_err(|error| Fault::Start(error.to_string()))?;
+        let start = json!({"name": spec.name, "config": spec.config.clone().unwrap_or_default()})
+            .to_string();
+        let offer = process
+            .request("start", &start, spec.timeout().max(START_LIMIT))
+            .await?
+            .map_err(Fault::Start)?;
+        let Offer { methods, topics } =
+            Offer::deserialize(offer).map_err(|error| Fault::Start(error.to_string()))?;
         if topics.is_empty() {
             self.events = None;
-        } else if !spec.scopes().iter().any(|scope| scope == "read" || scope == "admin") {
+        } else if !spec
+            .scopes()
+            .iter()
+            .any(|scope| scope == "read" || scope == "admin")
+        {
             return Err(Fault::Start("events need the scope read".into()));
-        } else if self.events.as_ref().is_none_or(|(earlier, _)| *earlier != topics) {
+        } else if self
+            .events
+            .as_ref()
+            .is_none_or(|(earlier, _)| *earlier != topics)
+        {
             let reader = self.host.events.subscribe(&topics, None, HEARTBEAT).await;
-            self.events = Some((topics, reader.map_err(|error| Fault::Start(error.to_string()))?));
+            self.events = Some((
+                topics,
+                reader.map_err(|error| Fault::Start(error.to_string()))?,
+            ));
         }
-        self.plugin.status.send_modify(|status| (status.state, status.methods) = (State::Running, methods));
+        self.plugin
+            .status
+            .send_modify(|status| (status.state, status.methods) = (State::Running, methods));
         Ok(())
     }
 
     fn set_state(&self, state: State) {
-        self.plugin.status.send_modify(|status| status.state = state);
+        self.plugin
+            .status
+            .send_modify(|status| status.state = state);
     }
 
     /// Their callers read the reason from the status.
@@ -125,16 +163,33 @@ impl Supervisor {
     }
 }
 
-async fn call(process: &mut Process, (call, reply): QueuedCall, limit: Duration) -> Result<(), Fault> {
+async fn call(
+    process: &mut Process,
+    (call, reply): QueuedCall,
+    limit: Duration,
+) -> Result<(), Fault> {
     if reply.is_closed() {
         return Ok(());
     }
     let (name, method) = (call.name, call.method);
     let request = json!({"method": method, "args": call.args, "kwargs": call.kwargs}).to_string();
     let (result, outcome) = match process.request("call", &request, limit).await {
-        Ok(result) => (result.map_err(|reason| PluginError::Method { name, method, reason }), Ok(())),
+        Ok(result) => (
+            result.map_err(|reason| PluginError::Method {
+                name,
+                method,
+                reason,
+            }),
+            Ok(()),
+        ),
         Err(fault @ Fault::Late(_)) => (Err(PluginError::Late(name)), Err(fault)),
-        Err(fault) => (Err(PluginError::Down { name, reason: fault.to_string() }), Err(fault)),
+        Err(fault) => (
+            Err(PluginError::Down {
+                name,
+                reason: fault.to_string(),
+            }),
+            Err(fault),
+        ),
     };
     let _ = reply.send(result);
     outcome

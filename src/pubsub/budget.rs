@@ -16,9 +16,11 @@ pub struct Budget {
 impl Budget {
     /// How long a message has to wait; `None`, and nothing is spent, if that is over `max_wait`.
     pub fn spend(&mut self, bytes: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
-        let wait = Some(self.empty_at.saturating_sub(now + BURST)).filter(|wait| *wait <= max_wait)?;
+        let wait =
+            Some(self.empty_at.saturating_sub(now + BURST)).filter(|wait| *wait <= max_wait)?;
         let cost = Duration::from_secs(bytes as u64) / (MIB_PER_SECOND << 20);
-        self.empty_at = self.empty_at.max(now) + cost.max(Duration::from_secs(1) / MESSAGES_PER_SECOND);
+        self.empty_at =
+            self.empty_at.max(now) + cost.max(Duration::from_secs(1) / MESSAGES_PER_SECOND);
         Some(wait)
     }
 }
@@ -32,9 +34,15 @@ mod tests {
         for (bytes, burst, per_second) in [(1, 251, 1_000), (64 << 10, 17, 64)] {
             let mut budget = Budget::default();
             let mut admitted = |now, wait| {
-                std::iter::from_fn(|| budget.spend(bytes, Duration::from_secs(now), Duration::from_secs(wait))).count()
+                std::iter::from_fn(|| {
+                    budget.spend(bytes, Duration::from_secs(now), Duration::from_secs(wait))
+                })
+                .count()
             };
-            assert_eq!([admitted(0, 0), admitted(0, 1), admitted(60, 0)], [burst, per_second, burst]);
+            assert_eq!(
+                [admitted(0, 0), admitted(0, 1), admitted(60, 0)],
+                [burst, per_second, burst]
+            );
         }
     }
 }

@@ -37,7 +37,9 @@ impl HasKind for PubsubError {
     fn kind(&self) -> Kind {
         match self {
             PubsubError::Reserved | PubsubError::Name { .. } => Kind::Invalid,
-            PubsubError::TooManyTopics | PubsubError::TooFast | PubsubError::Missed { .. } => Kind::Busy,
+            PubsubError::TooManyTopics | PubsubError::TooFast | PubsubError::Missed { .. } => {
+                Kind::Busy
+            }
             PubsubError::Net(error) => error.kind(),
         }
     }

@@ -70,14 +70,25 @@ fn check(topic: &str) -> Result<(), PubsubError> {
 }
 
 fn spend(budget: &std::sync::Mutex<Budget>, data: &[u8], max_wait: Duration) -> Option<Duration> {
-    budget.lock().unwrap_or_else(PoisonError::into_inner).spend(data.len(), time::since_boot(), max_wait)
+    budget.lock().unwrap_or_else(PoisonError::into_inner).spend(
+        data.len(),
+        time::since_boot(),
+        max_wait,
+    )
 }
 
 impl Pubsub {
     pub fn new(net: Net, tasks: &Tasks) -> Self {
         let (topics, published, forwarded) = Default::default();
         let sequence = AtomicU64::new(time::unix_ms() * 1_000_000);
-        Pubsub(Arc::new(Shared { net, tasks: tasks.clone(), topics, published, forwarded, sequence }))
+        Pubsub(Arc::new(Shared {
+            net,
+            tasks: tasks.clone(),
+            topics,
+            published,
+            forwarded,
+            sequence,
+        }))
     }
 
     /// Sends a message to the topic's subscribers, on this node too. As in Kubo, it is no error that there are none.
@@ -93,7 +104,11 @@ impl Pubsub {
         }
         if let Some(subscribers) = self.0.topics.lock().await.get(topic) {
             let sequence = self.0.sequence.fetch_add(1, Ordering::Relaxed);
-            let _ = subscribers.send(Message { from: self.0.net.local_peer(), sequence, data });
+            let _ = subscribers.send(Message {
+                from: self.0.net.local_peer(),
+                sequence,
+                data,
+            });
         }
         Ok(())
     }
@@ -112,16 +127,25 @@ impl Pubsub {
                 let incoming = self.0.net.gossip().subscribe(topic, QUEUE).await?;
                 let (subscribers, receiver) = broadcast::channel(QUEUE);
                 topics.insert(topic.into(), subscribers.clone());
-                self.0.tasks.spawn("pubsub topic", self.clone().deliver(topic.into(), incoming, subscribers));
+                self.0.tasks.spawn(
+                    "pubsub topic",
+                    self.clone().deliver(topic.into(), incoming, subscribers),
+                );
                 receiver
             }
         };
         let tasks = self.0.tasks.clone();
-        let messages = BroadcastStream::new(receiver).map_err(|Lagged(count)| PubsubError::Missed { count });
+        let messages =
+            BroadcastStream::new(receiver).map_err(|Lagged(count)| PubsubError::Missed { count });
         Ok(messages.take_until(async move { tasks.stopped().await }))
     }
 
-    async fn deliver(self, topic: String, mut incoming: mpsc::Receiver<Incoming>, to: broadcast::Sender<Message>) {
+    async fn deliver(
+        self,
+        topic: String,
+        mut incoming: mpsc::Receiver<Incoming>,
+        to: broadcast::Sender<Message>,
+    ) {
         loop {
             tokio::select! {
                 Some(message) = incoming.recv() => {
@@ -153,7 +177,11 @@ impl Pubsub {
     pub async fn peers(&self, topic: Option<&str>) -> Result<Vec<PeerId>, PubsubError> {
         let Some(topic) = topic else {
             let connected = self.0.net.peers().connected().into_iter();
-            let speaking = connected.filter(|info| info.protocols.iter().any(|name| name.starts_with("/meshsub/")));
+            let speaking = connected.filter(|info| {
+                info.protocols
+                    .iter()
+                    .any(|name| name.starts_with("/meshsub/"))
+            });
             return Ok(speaking.map(|info| info.peer).collect());
         };
         check(topic)?;
@@ -172,21 +200,34 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_slow_subscriber_is_told_what_it_missed_and_topics_are_limited() {
         let (options, tasks) = (NetOptions::new(Keypair::generate_ed25519()), Tasks::new());
-        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
+        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
+            .await
+            .unwrap();
         let pubsub = Pubsub::new(net, &tasks);
-        let (mut slow, mut fast) =
-            (pubsub.subscribe("0").await.unwrap().boxed(), pubsub.subscribe("0").await.unwrap().boxed());
+        let (mut slow, mut fast) = (
+            pubsub.subscribe("0").await.unwrap().boxed(),
+            pubsub.subscribe("0").await.unwrap().boxed(),
+        );
         for number in 0..QUEUE + 3 {
-            pubsub.publish("0", number.to_string().into()).await.unwrap();
+            pubsub
+                .publish("0", number.to_string().into())
+                .await
+                .unwrap();
             assert_eq!(fast.next().await.unwrap().unwrap().data, number.to_string());
         }
-        assert!(matches!(slow.next().await, Some(Err(PubsubError::Missed { count: 3 }))));
+        assert!(matches!(
+            slow.next().await,
+            Some(Err(PubsubError::Missed { count: 3 }))
+        ));
 
         let mut others = Vec::new();
         for number in 1..MAX_TOPICS {
             others.push(pubsub.subscribe(&number.to_string()).await.unwrap());
         }
-        assert!(matches!(pubsub.subscribe("more").await, Err(PubsubError::TooManyTopics)));
+        assert!(matches!(
+            pubsub.subscribe("more").await,
+            Err(PubsubError::TooManyTopics)
+        ));
         tasks.stop();
         assert!(fast.next().await.is_none());
     }

@@ -77,13 +77,20 @@ struct Side {
 }
 
 impl Registry {
-    pub async fn diff(&self, collection: Collection, from: &Reference, to: &Reference) -> Result<Diff> {
+    pub async fn diff(
+        &self,
+        collection: Collection,
+        from: &Reference,
+        to: &Reference,
+    ) -> Result<Diff> {
         let (from, to) = futures::try_join!(self.get(collection, from), self.get(collection, to))?;
         let (files, truncated) = changed_files(&self.content, &from, &to).await?;
 
         let mut warnings = BTreeSet::from_iter(from.warnings.into_iter().chain(to.warnings));
         if truncated {
-            warnings.insert(format!("more than {MAX_CHANGES} files and folders differ; the rest is not listed"));
+            warnings.insert(format!(
+                "more than {MAX_CHANGES} files and folders differ; the rest is not listed"
+            ));
         }
         Ok(Diff {
             files,
@@ -98,26 +105,47 @@ impl Registry {
     }
 }
 
-fn changed_values<T: Clone + PartialEq>(from: &BTreeMap<String, T>, to: &BTreeMap<String, T>) -> Vec<ValueChange<T>> {
+fn changed_values<T: Clone + PartialEq>(
+    from: &BTreeMap<String, T>,
+    to: &BTreeMap<String, T>,
+) -> Vec<ValueChange<T>> {
     let names: BTreeSet<&String> = from.keys().chain(to.keys()).collect();
     names
         .into_iter()
-        .map(|name| ValueChange { name: name.clone(), from: from.get(name).cloned(), to: to.get(name).cloned() })
+        .map(|name| ValueChange {
+            name: name.clone(),
+            from: from.get(name).cloned(),
+            to: to.get(name).cloned(),
+        })
         .filter(|change| change.from != change.to)
         .collect()
 }
 
 /// Compares level by level. Also returns whether [`MAX_CHANGES`] was exceeded.
-async fn changed_files(content: &Content, from: &Version, to: &Version) -> Result<(Vec<FileChange>, bool)> {
-    let roots = Pair { path: ".".into(), from: Some(cid::parse(&from.cid)?), to: Some(cid::parse(&to.cid)?) };
+async fn changed_files(
+    content: &Content,
+    from: &Version,
+    to: &Version,
+) -> Result<(Vec<FileChange>, bool)> {
+    let roots = Pair {
+        path: ".".into(),
+        from: Some(cid::parse(&from.cid)?),
+        to: Some(cid::parse(&to.cid)?),
+    };
     let mut level = Vec::from_iter(roots.differs().then_some(roots));
     let mut files = Vec::new();
     let mut allowance = MAX_CHANGES;
     let mut truncated = false;
 
     while !level.is_empty() {
-        let reads: Vec<_> = level.drain(..).map(|pair| Box::pin(pair.read(content))).collect();
-        let sides: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+        let reads: Vec<_> = level
+            .drain(..)
+            .map(|pair| Box::pin(pair.read(content)))
+            .collect();
+        let sides: Vec<_> = stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
 
         for (path, from, to) in sides {
             if !truncated {
@@ -128,7 +156,11 @@ async fn changed_files(content: &Content, from: &Version, to: &Version) -> Resul
                 level.extend(children);
             }
             if from.file_size.is_some() || to.file_size.is_some() {
-                files.push(FileChange { path, from_size: from.file_size, to_size: to.file_size });
+                files.push(FileChange {
+                    path,
+                    from_size: from.file_size,
+                    to_size: to.file_size,
+                });
             }
         }
     }
@@ -137,15 +169,26 @@ async fn changed_files(content: &Content, from: &Version, to: &Version) -> Resul
     Ok((files, truncated))
 }
 
-async fn changed_children(content: &Content, parent: &str, from: &Side, to: &Side) -> Result<Vec<Pair>> {
+async fn changed_children(
+    content: &Content,
+    parent: &str,
+    from: &Side,
+    to: &Side,
+) -> Result<Vec<Pair>> {
     let from = from.entries(content).await?;
     let to = to.entries(content).await?;
 
     let mut children = Vec::new();
     for ValueChange { name, from, to } in changed_values(&from, &to) {
-        let path = if parent == "." { name } else { format!("{parent}/{name}") };
+        let path = if parent == "." {
+            name
+        } else {
+            format!("{parent}/{name}")
+        };
         if path.len() > MAX_PATH_BYTES {
-            return Err(RegistryError::Invalid(format!("cannot compare paths of over {MAX_PATH_BYTES} bytes")));
+            return Err(RegistryError::Invalid(format!(
+                "cannot compare paths of over {MAX_PATH_BYTES} bytes"
+            )));
         }
         children.extend(Some(Pair { path, from, to }).filter(Pair::differs));
     }
@@ -154,30 +197,52 @@ async fn changed_children(content: &Content, parent: &str, from: &Side, to: &Sid
 
 impl Pair {
     fn differs(&self) -> bool {
-        self.from.zip(self.to).is_none_or(|(from, to)| !same_root(&from, &to))
+        self.from
+            .zip(self.to)
+            .is_none_or(|(from, to)| !same_root(&from, &to))
     }
 
     async fn read(self, content: &Content) -> Result<(String, Side, Side)> {
-        Ok((self.path, Side::read(content, self.from).await?, Side::read(content, self.to).await?))
+        Ok((
+            self.path,
+            Side::read(content, self.from).await?,
+            Side::read(content, self.to).await?,
+        ))
     }
 }
 
 impl Side {
     async fn read(content: &Content, cid: Option<Cid>) -> Result<Side> {
-        let Some(cid) = cid else { return Ok(Side::default()) };
+        let Some(cid) = cid else {
+            return Ok(Side::default());
+        };
         let stat = Box::pin(content.node_stat(&cid.into())).await?;
 
         Ok(match stat.kind {
-            EntryKind::Directory => Side { file_size: None, folder: Some(cid) },
-            _ => Side { file_size: Some(stat.size.unwrap_or(0)), folder: None },
+            EntryKind::Directory => Side {
+                file_size: None,
+                folder: Some(cid),
+            },
+            _ => Side {
+                file_size: Some(stat.size.unwrap_or(0)),
+                folder: None,
+            },
         })
     }
 
     async fn entries(&self, content: &Content) -> Result<BTreeMap<String, Cid>> {
         let mut entries = BTreeMap::new();
-        let Some(folder) = self.folder else { return Ok(entries) };
+        let Some(folder) = self.folder else {
+            return Ok(entries);
+        };
 
-        let mut listing = content.ls_stream(folder, LsOptions { look: false, lenient: false });
+        let mut listing = content.ls_stream(
+            folder,
+            LsOptions {
+                look: false,
+                lenient: false,
+            },
+        );
         while let Some(entry) = listing.try_next().await? {
             if entries.len() == MAX_FOLDER_ENTRIES {
                 let why = format!("cannot compare folders of over {MAX_FOLDER_ENTRIES} entries");
@@ -185,7 +250,11 @@ impl Side {
             }
             // Names that are not UTF-8 may read the same.
             let is_taken = entries.contains_key(&entry.name);
-            let name = if is_taken { format!("{} ({})", entry.name, entry.cid) } else { entry.name };
+            let name = if is_taken {
+                format!("{} ({})", entry.name, entry.cid)
+            } else {
+                entry.name
+            };
             entries.insert(name, entry.cid);
         }
         Ok(entries)

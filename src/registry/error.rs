@@ -14,20 +14,36 @@ pub enum RegistryError {
     Invalid(String),
     #[error("{0}")]
     NotFound(String),
-    #[error("several nodes gave the number {name}@{number}; push again, or write one of these after the @: {ids}")]
-    Ambiguous { name: String, number: u32, ids: String },
+    #[error(
+        "several nodes gave the number {name}@{number}; push again, or write one of these after the @: {ids}"
+    )]
+    Ambiguous {
+        name: String,
+        number: u32,
+        ids: String,
+    },
     #[error("a leecher only reads datasets and models; change them on a master or a worker")]
     Leecher,
-    #[error("this repo is a member of a cluster, which it reaches only through its daemon; start 'ipfs-kit daemon'")]
+    #[error(
+        "this repo is a member of a cluster, which it reaches only through its daemon; start 'ipfs-kit daemon'"
+    )]
     NoDaemon,
     #[error("{name}@{number} has the alias '{alias}'; move the alias first, or pass `--force`")]
-    HasAlias { name: String, number: u32, alias: String },
+    HasAlias {
+        name: String,
+        number: u32,
+        alias: String,
+    },
     #[error("versions can be removed once all masters of the cluster are upgraded")]
     Upgrading,
     #[error(
         "nothing was pushed: the files got {complete} of the {min} copies that `pins.min_copies` asks for: {reason}"
     )]
-    TooFewCopies { complete: usize, min: usize, reason: String },
+    TooFewCopies {
+        complete: usize,
+        min: usize,
+        reason: String,
+    },
     #[error("{0} uploads wait for their push; try again in a minute")]
     TooManyUploads(usize),
     #[error("the table of datasets and models cannot be read: {0}")]
@@ -50,7 +66,9 @@ impl RegistryError {
     /// Adds the warning of a stale read: the missing version may exist by now.
     pub(super) fn noting(self, staleness: Option<&str>) -> Self {
         match (self, staleness) {
-            (RegistryError::NotFound(what), Some(warning)) => RegistryError::NotFound(format!("{what} ({warning})")),
+            (RegistryError::NotFound(what), Some(warning)) => {
+                RegistryError::NotFound(format!("{what} ({warning})"))
+            }
             (error, _) => error,
         }
     }
@@ -61,9 +79,9 @@ impl HasKind for RegistryError {
         match self {
             RegistryError::Invalid(_) | RegistryError::Cid(_) => Kind::Invalid,
             RegistryError::NotFound(_) => Kind::NotFound,
-            RegistryError::Ambiguous { .. } | RegistryError::HasAlias { .. } | RegistryError::Upgrading => {
-                Kind::Conflict
-            }
+            RegistryError::Ambiguous { .. }
+            | RegistryError::HasAlias { .. }
+            | RegistryError::Upgrading => Kind::Conflict,
             RegistryError::TooFewCopies { .. } => Kind::Conflict,
             RegistryError::TooManyUploads(_) => Kind::Busy,
             RegistryError::Damaged(_) => Kind::Corrupt,

@@ -56,7 +56,14 @@ impl History {
         }
 
         versions.sort_by_key(|version| Reverse((version.number, version.id)));
-        moves.sort_by_cached_key(|one| Reverse((one.sequence, one.created_ms, one.alias.clone(), one.id.clone())));
+        moves.sort_by_cached_key(|one| {
+            Reverse((
+                one.sequence,
+                one.created_ms,
+                one.alias.clone(),
+                one.id.clone(),
+            ))
+        });
 
         let mut aliases = BTreeMap::new();
         for moved in moves.iter().rev() {
@@ -65,13 +72,26 @@ impl History {
                 None => aliases.remove(&moved.alias),
             };
         }
-        History { collection, name: name.into(), versions, moves, aliases, removed, unheld }
+        History {
+            collection,
+            name: name.into(),
+            versions,
+            moves,
+            aliases,
+            removed,
+            unheld,
+        }
     }
 
     pub fn require_versions(&self) -> Result<&VersionRow> {
-        let History { collection, name, .. } = self;
-        let absent = || format!("there is no {collection} '{name}'; 'ipfs-kit {collection} ls' lists them");
-        self.versions.first().ok_or_else(|| RegistryError::NotFound(absent()))
+        let History {
+            collection, name, ..
+        } = self;
+        let absent =
+            || format!("there is no {collection} '{name}'; 'ipfs-kit {collection} ls' lists them");
+        self.versions
+            .first()
+            .ok_or_else(|| RegistryError::NotFound(absent()))
     }
 
     pub fn select(&self, selector: &Selector) -> Result<&VersionRow> {
@@ -87,14 +107,21 @@ impl History {
             [one] => Ok(*one),
             [] => Err(self.not_found(selector)),
             several => {
-                let ids = Vec::from_iter(several.iter().map(|version| version.id.to_string())).join(", ");
-                Err(RegistryError::Ambiguous { name: self.name.clone(), number: several[0].number, ids })
+                let ids =
+                    Vec::from_iter(several.iter().map(|version| version.id.to_string())).join(", ");
+                Err(RegistryError::Ambiguous {
+                    name: self.name.clone(),
+                    number: several[0].number,
+                    ids,
+                })
             }
         }
     }
 
     fn not_found(&self, selector: &Selector) -> RegistryError {
-        let History { collection, name, .. } = self;
+        let History {
+            collection, name, ..
+        } = self;
         let removed = match selector {
             Selector::Number(number) => self.removed.values().find(|removed| *removed == number),
             Selector::Id(id) => self.removed.get(id),
@@ -110,7 +137,11 @@ impl History {
 
     pub fn aliases_of(&self, version: &VersionRow) -> Vec<String> {
         let id = version.id.to_string();
-        self.aliases.iter().filter(|(_, target)| **target == id).map(|(alias, _)| alias.clone()).collect()
+        self.aliases
+            .iter()
+            .filter(|(_, target)| **target == id)
+            .map(|(alias, _)| alias.clone())
+            .collect()
     }
 
     /// A version as users see it, still without the names of its sources.
@@ -126,7 +157,11 @@ impl History {
     }
 
     pub fn next_number(&self) -> Result<u32> {
-        let numbers = self.versions.iter().map(|version| version.number).chain(self.removed.values().copied());
+        let numbers = self
+            .versions
+            .iter()
+            .map(|version| version.number)
+            .chain(self.removed.values().copied());
         self.successor(numbers.max())
     }
 
@@ -139,33 +174,58 @@ impl History {
 
         // Not by time: a member whose clock is behind must be able to move it too.
         let sequence = self.successor(self.moves.first().map(|last| last.sequence))?;
-        let moved =
-            Move { alias: alias.into(), id, sequence, author: author.peer.to_string(), created_ms: author.now_ms };
+        let moved = Move {
+            alias: alias.into(),
+            id,
+            sequence,
+            author: author.peer.to_string(),
+            created_ms: author.now_ms,
+        };
         Ok(Some(self.row(Item::Move(moved))))
     }
 
     /// The rows that remove versions, each after its aliases.
-    pub fn remove(&self, versions: &[&VersionRow], force: bool, author: Author) -> Result<Vec<Row>> {
+    pub fn remove(
+        &self,
+        versions: &[&VersionRow],
+        force: bool,
+        author: Author,
+    ) -> Result<Vec<Row>> {
         let mut rows = Vec::new();
         for version in versions {
             for alias in self.aliases_of(version) {
                 if !force {
-                    return Err(RegistryError::HasAlias { name: self.name.clone(), number: version.number, alias });
+                    return Err(RegistryError::HasAlias {
+                        name: self.name.clone(),
+                        number: version.number,
+                        alias,
+                    });
                 }
                 rows.extend(self.move_alias(&alias, None, author)?);
             }
-            rows.push(self.row(Item::Removed { id: version.id, number: version.number }));
+            rows.push(self.row(Item::Removed {
+                id: version.id,
+                number: version.number,
+            }));
         }
         Ok(rows)
     }
 
     pub fn row(&self, item: Item) -> Row {
-        Row { collection: self.collection, name: self.name.clone(), item }
+        Row {
+            collection: self.collection,
+            name: self.name.clone(),
+            item,
+        }
     }
 
     fn successor(&self, last: Option<u32>) -> Result<u32> {
-        let exhausted =
-            || RegistryError::Invalid(format!("'{}' has used all its numbers; use another name", self.name));
+        let exhausted = || {
+            RegistryError::Invalid(format!(
+                "'{}' has used all its numbers; use another name",
+                self.name
+            ))
+        };
         last.unwrap_or(0).checked_add(1).ok_or_else(exhausted)
     }
 }

@@ -23,7 +23,10 @@ impl Registry {
     /// Keeps the records that a user is about to write or remove from changing any version.
     pub async fn shield_from(&self, records: &mut [(Cid, Option<Record>)]) -> Result<()> {
         self.migrate_once().await?;
-        records.iter_mut().filter_map(|(_, record)| record.as_mut()).for_each(records::mark_search_only);
+        records
+            .iter_mut()
+            .filter_map(|(_, record)| record.as_mut())
+            .for_each(records::mark_search_only);
         Ok(())
     }
 
@@ -36,7 +39,11 @@ impl Registry {
         self.migrated.get_or_try_init(migrating).await.copied()
     }
 
-    pub(super) fn migrate<'a>(&'a self, writer: &'a Writer, scope: Scope<'a>) -> BoxFuture<'a, Result<()>> {
+    pub(super) fn migrate<'a>(
+        &'a self,
+        writer: &'a Writer,
+        scope: Scope<'a>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let repo = self.content.repo();
             let is_lone = self.role()?.is_none();
@@ -54,14 +61,19 @@ impl Registry {
                     true => Origin::Lone,
                     false => Origin::Unsent,
                 };
-                let Some(mut row) = records::read(&entry) else { continue };
+                let Some(mut row) = records::read(&entry) else {
+                    continue;
+                };
                 if self.table.row(&row.key())?.is_some() || !seen.insert(row.key()) {
                     continue;
                 }
 
                 let owner = row.local_owner();
                 if let Item::Version(version) = &mut row.item
-                    && repo.pins().get(&version.id)?.is_some_and(|pin| pin.kind == PinKind::Recursive)
+                    && repo
+                        .pins()
+                        .get(&version.id)?
+                        .is_some_and(|pin| pin.kind == PinKind::Recursive)
                 {
                     repo.pins().hold_for(&owner, &version.id).await?;
                     version.is_held = true;
@@ -82,18 +94,31 @@ impl Registry {
         let condition = match scope {
             Scope::All => format!("type={}*", records::MEDIA_TYPES),
             Scope::Collection(collection) => format!("type={}*", records::media_type(collection)),
-            Scope::Name(collection, name) => format!("name=\"{name}\" type={}*", records::media_type(collection)),
+            Scope::Name(collection, name) => {
+                format!("name=\"{name}\" type={}*", records::media_type(collection))
+            }
         };
         let mut until_ms = None::<u64>;
         loop {
             let page = if until_ms.is_some() { "time<=0s" } else { "" };
             let query = Query::parse(&format!("{condition} {page}"), until_ms.unwrap_or_default())?;
-            let found = self.metadata.find(Query { limit: MAX_LIMIT, ..query }).await?.entries;
+            let found = self
+                .metadata
+                .find(Query {
+                    limit: MAX_LIMIT,
+                    ..query
+                })
+                .await?
+                .entries;
 
             let oldest_ms = found.get(MAX_LIMIT - 1).map(|oldest| oldest.stamp.ms);
             entries.extend(found);
             // A millisecond may fill a page. The query for one name still finds the rest.
-            until_ms = if oldest_ms == until_ms { oldest_ms.and_then(|ms| ms.checked_sub(1)) } else { oldest_ms };
+            until_ms = if oldest_ms == until_ms {
+                oldest_ms.and_then(|ms| ms.checked_sub(1))
+            } else {
+                oldest_ms
+            };
             if until_ms.is_none() {
                 return Ok(entries);
             }

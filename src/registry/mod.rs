@@ -93,13 +93,21 @@ impl Registry {
     ) -> Result<Version> {
         check_alias(alias)?;
         self.check_may_write()?;
-        let selector = if remove { Selector::Alias(alias.into()) } else { reference.selector.clone() };
+        let selector = if remove {
+            Selector::Alias(alias.into())
+        } else {
+            reference.selector.clone()
+        };
 
         let mut tagged = selector.clone();
         let mut plan = |history: &History, _: Authority<'_>| -> Result<Vec<Row>> {
             let id = history.select(&selector)?.id;
             tagged = Selector::Id(id.to_string());
-            Ok(Vec::from_iter(history.move_alias(alias, (!remove).then_some(id), self.author())?))
+            Ok(Vec::from_iter(history.move_alias(
+                alias,
+                (!remove).then_some(id),
+                self.author(),
+            )?))
         };
         let history = Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
         self.describe(&history, history.select(&tagged)?)
@@ -124,15 +132,26 @@ impl Registry {
             }
             if ids.is_empty() {
                 history.require_versions()?;
-                let chosen =
-                    if all { history.versions.iter().collect() } else { vec![history.select(&reference.selector)?] };
+                let chosen = if all {
+                    history.versions.iter().collect()
+                } else {
+                    vec![history.select(&reference.selector)?]
+                };
                 for version in chosen {
                     ids.insert(version.id);
-                    removed.push(Version { warnings: Vec::new(), ..self.describe(history, version)? });
+                    removed.push(Version {
+                        warnings: Vec::new(),
+                        ..self.describe(history, version)?
+                    });
                 }
             }
 
-            let remaining: Vec<_> = history.versions.iter().rev().filter(|version| ids.contains(&version.id)).collect();
+            let remaining: Vec<_> = history
+                .versions
+                .iter()
+                .rev()
+                .filter(|version| ids.contains(&version.id))
+                .collect();
             history.remove(&remaining, force, self.author())
         };
         Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
@@ -141,7 +160,9 @@ impl Registry {
 
     pub async fn get(&self, collection: Collection, reference: &Reference) -> Result<Version> {
         let (history, staleness) = self.read(collection, reference).await?;
-        let row = history.select(&reference.selector).map_err(|error| error.noting(staleness.as_deref()))?;
+        let row = history
+            .select(&reference.selector)
+            .map_err(|error| error.noting(staleness.as_deref()))?;
 
         let mut version = self.describe(&history, row)?;
         version.stale = staleness.is_some();
@@ -151,14 +172,24 @@ impl Registry {
 
     pub async fn log(&self, collection: Collection, name: &str) -> Result<Log> {
         let (history, staleness) = self.read(collection, &Reference::latest(name)?).await?;
-        history.require_versions().map_err(|error| error.noting(staleness.as_deref()))?;
+        history
+            .require_versions()
+            .map_err(|error| error.noting(staleness.as_deref()))?;
 
         let stale = staleness.is_some();
         let mut versions = Vec::new();
         for row in &history.versions {
-            versions.push(Version { stale, ..self.describe(&history, row)? });
+            versions.push(Version {
+                stale,
+                ..self.describe(&history, row)?
+            });
         }
-        Ok(Log { versions, moves: history.moves, stale, warnings: Vec::from_iter(staleness) })
+        Ok(Log {
+            versions,
+            moves: history.moves,
+            stale,
+            warnings: Vec::from_iter(staleness),
+        })
     }
 
     /// The latest version of each name, in the order of the names.
@@ -168,7 +199,10 @@ impl Registry {
 
         let mut by_name = BTreeMap::<String, Vec<StoredRow>>::new();
         for stored in self.visible_rows(scope).await? {
-            by_name.entry(stored.row.name.clone()).or_default().push(stored);
+            by_name
+                .entry(stored.row.name.clone())
+                .or_default()
+                .push(stored);
         }
 
         let stale = staleness.is_some();
@@ -176,13 +210,24 @@ impl Registry {
         for (name, rows) in by_name {
             let history = History::new(collection, &name, rows);
             if let Some(latest) = history.versions.first() {
-                versions.push(Version { stale, ..self.describe(&history, latest)? });
+                versions.push(Version {
+                    stale,
+                    ..self.describe(&history, latest)?
+                });
             }
         }
-        Ok(List { versions, stale, warnings: Vec::from_iter(staleness) })
+        Ok(List {
+            versions,
+            stale,
+            warnings: Vec::from_iter(staleness),
+        })
     }
 
-    async fn read(&self, collection: Collection, reference: &Reference) -> Result<(History, Staleness)> {
+    async fn read(
+        &self,
+        collection: Collection,
+        reference: &Reference,
+    ) -> Result<(History, Staleness)> {
         let scope = Scope::Name(collection, &reference.name);
         let staleness = self.refresh(scope).await?;
         let history = self.history(collection, &reference.name).await?;
@@ -211,15 +256,24 @@ impl Registry {
                 let writer = self.table.writer().await;
                 return self.migrate(&writer, scope).await.map(|()| None);
             }
-            Ok(Err(error @ (RegistryError::NoDaemon | RegistryError::Cluster(_)))) => error.to_string(),
+            Ok(Err(error @ (RegistryError::NoDaemon | RegistryError::Cluster(_)))) => {
+                error.to_string()
+            }
             Ok(Err(error)) => return Err(error),
-            Err(_) => format!("the cluster's leader did not answer within {}s", READ_TIMEOUT.as_secs()),
+            Err(_) => format!(
+                "the cluster's leader did not answer within {}s",
+                READ_TIMEOUT.as_secs()
+            ),
         };
         Ok(Some(format!("this answer may be stale: {reason}")))
     }
 
     async fn history(&self, collection: Collection, name: &str) -> Result<History> {
-        Ok(History::new(collection, name, self.visible_rows(Scope::Name(collection, name)).await?))
+        Ok(History::new(
+            collection,
+            name,
+            self.visible_rows(Scope::Name(collection, name)).await?,
+        ))
     }
 
     async fn visible_rows(&self, scope: Scope<'_>) -> Result<Vec<StoredRow>> {
@@ -252,6 +306,9 @@ impl Registry {
     }
 
     fn author(&self) -> Author {
-        Author { peer: self.content.repo().peer_id(), now_ms: time::unix_ms() }
+        Author {
+            peer: self.content.repo().peer_id(),
+            now_ms: time::unix_ms(),
+        }
     }
 }

@@ -72,7 +72,9 @@ impl Registry {
     /// False if `root` was not uploaded for a push.
     fn release_upload(&self, root: Cid) -> bool {
         let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = uploads.iter().position(|upload| upload.root == root && !upload.release.is_closed());
+        let found = uploads
+            .iter()
+            .position(|upload| upload.root == root && !upload.release.is_closed());
         found.map(|at| uploads.remove(at)).is_some()
     }
 
@@ -87,11 +89,20 @@ impl Registry {
 
     /// On a member, what a push fetches or writes is the cluster's, so that an interrupted push leaves nothing.
     pub fn content_for_push(&self) -> Result<Content> {
-        Ok(self.content.for_purpose(if self.role()?.is_some() { Purpose::Job } else { Purpose::User }))
+        Ok(self.content.for_purpose(if self.role()?.is_some() {
+            Purpose::Job
+        } else {
+            Purpose::User
+        }))
     }
 
     /// The record that a push would have, without its size. Fails if this node may not push.
-    pub async fn record_of_push(&self, collection: Collection, root: Cid, draft: &Draft) -> Result<Record> {
+    pub async fn record_of_push(
+        &self,
+        collection: Collection,
+        root: Cid,
+        draft: &Draft,
+    ) -> Result<Record> {
         self.check_may_write()?;
 
         let mut record = draft.record(collection, root)?;
@@ -102,11 +113,21 @@ impl Registry {
     }
 
     /// Makes `root` the next version, unless the latest one equals it in everything.
-    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
+    pub async fn push(
+        &self,
+        collection: Collection,
+        root: Cid,
+        draft: &Draft,
+        wait: bool,
+    ) -> Result<Version> {
         let _content = self.take_upload(root).await?;
 
         let mut record = self.record_of_push(collection, root, draft).await?;
-        record.size = self.content_for_push()?.node_stat(&root.into()).await?.cumulative_size;
+        record.size = self
+            .content_for_push()?
+            .node_stat(&root.into())
+            .await?
+            .cumulative_size;
         record.check()?;
 
         let authority = self.sync(Scope::Name(collection, &draft.name)).await?;
@@ -115,13 +136,18 @@ impl Registry {
             Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
         };
         let is_in_parts = match authority {
-            Authority::Leader(cluster) => self.is_for_parts(cluster, root, record.size.unwrap_or(0), wait).await?,
+            Authority::Leader(cluster) => {
+                self.is_for_parts(cluster, root, record.size.unwrap_or(0), wait)
+                    .await?
+            }
             _ => false,
         };
         if !is_in_parts {
             Box::pin(self.content_for_push()?.fetch(&root)).await?;
         }
-        let repeated = self.repeated_version(collection, &draft.name, &record, cluster).await?;
+        let repeated = self
+            .repeated_version(collection, &draft.name, &record, cluster)
+            .await?;
 
         let adding = self.content.repo().blocks().adding();
         let id = match repeated {
@@ -132,10 +158,19 @@ impl Registry {
         drop(adding);
 
         let record = repeated.is_none().then_some(record);
-        let candidate = Candidate { collection, draft, id, content: root, record, is_in_parts };
+        let candidate = Candidate {
+            collection,
+            draft,
+            id,
+            content: root,
+            record,
+            is_in_parts,
+        };
         match cluster {
             None => self.commit_version(&candidate).await,
-            Some(cluster) => Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await,
+            Some(cluster) => {
+                Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await
+            }
         }
     }
 
@@ -149,7 +184,9 @@ impl Registry {
     ) -> Result<Option<Cid>> {
         let history = self.history(collection, name).await?;
         let latest = history.select(&Selector::Latest).ok();
-        let Some(latest) = latest.filter(|latest| latest.record == *record) else { return Ok(None) };
+        let Some(latest) = latest.filter(|latest| latest.record == *record) else {
+            return Ok(None);
+        };
 
         if let Some(cluster) = cluster {
             match Box::pin(cluster.pin_status(latest.id)).await? {
@@ -164,7 +201,13 @@ impl Registry {
     async fn store_manifest(&self, record: &Record, root: Cid) -> Result<Cid> {
         let manifest = vec![records::manifest(record, root, random::bytes())];
         let content = self.content_for_push()?;
-        let storing = content.dag_put(manifest, Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, false);
+        let storing = content.dag_put(
+            manifest,
+            Codec::DagJson,
+            Codec::DagCbor,
+            Hash::Sha2_256,
+            false,
+        );
         let id = Box::pin(storing).await?[0];
 
         // After a crash, an unlisted manifest would keep the files.
@@ -180,12 +223,23 @@ impl Registry {
         wait: bool,
     ) -> Result<Version> {
         let id = candidate.id;
-        let owner = Owner::Versions(format!("{}:{}", candidate.collection, candidate.draft.name)).to_string();
+        let owner = Owner::Versions(format!("{}:{}", candidate.collection, candidate.draft.name))
+            .to_string();
         // It has a key of its own, so that a late renewal cannot give the version's hold an expiry.
-        let lease = Entry { id: EntryId::new(&owner, format!("push/{id}")), ..Entry::new(&owner, id) };
+        let lease = Entry {
+            id: EntryId::new(&owner, format!("push/{id}")),
+            ..Entry::new(&owner, id)
+        };
 
         if candidate.is_in_parts && candidate.record.is_some() {
-            self.hold_in_parts(cluster, Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() }).await?;
+            self.hold_in_parts(
+                cluster,
+                Entry {
+                    expires_ms: Some(cluster.time_in(LEASE)),
+                    ..lease.clone()
+                },
+            )
+            .await?;
         }
         let is_leased = match (renew(cluster, &lease).await, authority) {
             (Ok(()), _) => true,
@@ -196,21 +250,30 @@ impl Registry {
         };
 
         let committing = async {
-            self.content.repo().pins().hand_over(vec![candidate.content]).await?;
+            self.content
+                .repo()
+                .pins()
+                .hand_over(vec![candidate.content])
+                .await?;
 
             let lack = if wait && is_leased {
                 // Other numbers of copies would move every part.
-                let may_substitute = matches!(authority, Authority::Leader(_)) && !candidate.is_in_parts;
+                let may_substitute =
+                    matches!(authority, Authority::Leader(_)) && !candidate.is_in_parts;
                 let status = Box::pin(wait_for_copies(cluster, &lease, may_substitute)).await?;
                 let is_lacking = status.complete() < status.target as usize;
-                is_lacking.then(|| format!("has only {} of {} copies", status.complete(), status.target))
+                is_lacking
+                    .then(|| format!("has only {} of {} copies", status.complete(), status.target))
             } else {
                 Some("may have no copies yet, so keep this node running".to_owned())
             };
 
             let mut version = self.commit_version(candidate).await?;
             if let Some(lack) = lack {
-                version.warnings.push(format!("{} {lack}; see 'ipfs-kit cluster pin status {id}'", version.reference));
+                version.warnings.push(format!(
+                    "{} {lack}; see 'ipfs-kit cluster pin status {id}'",
+                    version.reference
+                ));
             }
             Ok::<_, RegistryError>(version)
         };
@@ -219,7 +282,9 @@ impl Registry {
             error = keep_renewing(cluster, &lease), if is_leased => return Err(error.into()),
         };
 
-        if is_leased && let Err(error) = cluster.change_catalog(Change::Remove(vec![lease.id])).await {
+        if is_leased
+            && let Err(error) = cluster.change_catalog(Change::Remove(vec![lease.id])).await
+        {
             tracing::debug!(%error, "the lease of a push is left to expire");
         }
         committed
@@ -237,47 +302,69 @@ impl Registry {
             match (history.select(&selector), &candidate.record) {
                 (Ok(_), _) => {}
                 (Err(removed), None) => return Err(removed),
-                (Err(_), Some(record)) => rows.push(history.row(Item::Version(Box::new(VersionRow {
-                    id: candidate.id,
-                    number: history.next_number()?,
-                    content: candidate.content,
-                    record: record.clone(),
-                    author: author.peer,
-                    created_ms: author.now_ms,
-                    is_held: true,
-                    has_old_pins: is_upgrading,
-                })))),
+                (Err(_), Some(record)) => {
+                    rows.push(history.row(Item::Version(Box::new(VersionRow {
+                        id: candidate.id,
+                        number: history.next_number()?,
+                        content: candidate.content,
+                        record: record.clone(),
+                        author: author.peer,
+                        created_ms: author.now_ms,
+                        is_held: true,
+                        has_old_pins: is_upgrading,
+                    }))))
+                }
             }
             for alias in &candidate.draft.aliases {
                 rows.extend(history.move_alias(alias, Some(candidate.id), author)?);
             }
             Ok(rows)
         };
-        let history = Box::pin(self.change(candidate.collection, &candidate.draft.name, &mut plan)).await?;
+        let history =
+            Box::pin(self.change(candidate.collection, &candidate.draft.name, &mut plan)).await?;
 
         let mut version = self.describe(&history, history.select(&selector)?)?;
         if is_upgrading {
-            version.warnings.push("until all masters are upgraded, another member may give the same number".into());
+            version.warnings.push(
+                "until all masters are upgraded, another member may give the same number".into(),
+            );
         }
         Ok(version)
     }
 
     /// The CID of a source: the id of `dataset:REFERENCE` or `model:REFERENCE`, or the text itself.
     async fn source(&self, text: &str) -> Result<Cid> {
-        let wrong =
-            || RegistryError::Invalid(format!("{text:?} is no source; write dataset:NAME, model:NAME@3 or a CID"));
-        let Some((collection, reference)) = text.split_once(':') else { return cid::parse(text).map_err(|_| wrong()) };
+        let wrong = || {
+            RegistryError::Invalid(format!(
+                "{text:?} is no source; write dataset:NAME, model:NAME@3 or a CID"
+            ))
+        };
+        let Some((collection, reference)) = text.split_once(':') else {
+            return cid::parse(text).map_err(|_| wrong());
+        };
 
-        let version = self.get(collection.parse().map_err(|_| wrong())?, &reference.parse()?).await?;
+        let version = self
+            .get(
+                collection.parse().map_err(|_| wrong())?,
+                &reference.parse()?,
+            )
+            .await?;
         if version.stale {
-            return Err(ClusterError::NoLeader { reason: format!("the source {text} cannot be looked up") }.into());
+            return Err(ClusterError::NoLeader {
+                reason: format!("the source {text} cannot be looked up"),
+            }
+            .into());
         }
         Ok(cid::parse(&version.id)?)
     }
 }
 
 /// Waits for as many of a lease's copies as the live members can keep. Fails if those are fewer than the minimum.
-async fn wait_for_copies(cluster: &Cluster, lease: &Entry, may_substitute: bool) -> Result<PinStatus> {
+async fn wait_for_copies(
+    cluster: &Cluster,
+    lease: &Entry,
+    may_substitute: bool,
+) -> Result<PinStatus> {
     let mut status = cluster.wait_for_copies(lease.cid).await?;
     let min = status.min as usize;
 
@@ -287,7 +374,10 @@ async fn wait_for_copies(cluster: &Cluster, lease: &Entry, may_substitute: bool)
         && may_substitute
         && let Ok(pool) = Pool::new(Some(status.target as u8), status.target as u8, None)
     {
-        let entry = Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() };
+        let entry = Entry {
+            expires_ms: Some(cluster.time_in(LEASE)),
+            ..lease.clone()
+        };
         match cluster.put_entries(vec![entry], Some(pool)).await {
             Ok(()) => status = cluster.wait_for_copies(lease.cid).await?,
             Err(error) => tracing::debug!(%error, "no member stands in for a holder that is away"),
@@ -296,15 +386,26 @@ async fn wait_for_copies(cluster: &Cluster, lease: &Entry, may_substitute: bool)
 
     let complete = status.complete();
     if complete < min {
-        let reason = status.replicas.into_iter().filter(|copy| copy.state == "failed").find_map(|copy| copy.reason);
+        let reason = status
+            .replicas
+            .into_iter()
+            .filter(|copy| copy.state == "failed")
+            .find_map(|copy| copy.reason);
         let reason = reason.unwrap_or_else(|| "too few members are alive".into());
-        return Err(RegistryError::TooFewCopies { complete, min, reason });
+        return Err(RegistryError::TooFewCopies {
+            complete,
+            min,
+            reason,
+        });
     }
     Ok(status)
 }
 
 async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {
-    let entry = Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() };
+    let entry = Entry {
+        expires_ms: Some(cluster.time_in(LEASE)),
+        ..lease.clone()
+    };
     Box::pin(cluster.put_entries(vec![entry], None)).await
 }
 

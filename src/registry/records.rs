@@ -36,12 +36,17 @@ fn type_of(record: &Record) -> Option<(Collection, bool)> {
 /// Leaves records of other types as they are.
 pub(super) fn mark_search_only(record: &mut Record) {
     if type_of(record).is_some() {
-        record.properties.insert(SEARCH_ONLY.into(), Property::Flag(true));
+        record
+            .properties
+            .insert(SEARCH_ONLY.into(), Property::Flag(true));
     }
 }
 
 pub(super) fn is_search_only(entry: &Entry) -> bool {
-    entry.record.as_ref().is_some_and(|record| record.properties.contains_key(SEARCH_ONLY))
+    entry
+        .record
+        .as_ref()
+        .is_some_and(|record| record.properties.contains_key(SEARCH_ONLY))
 }
 
 /// A version's manifest in DAG-JSON. Sources are no links: holding a model must not fetch its training data.
@@ -61,15 +66,26 @@ pub(super) fn manifest(record: &Record, root: Cid, nonce: [u8; 16]) -> Vec<u8> {
 
 pub(super) fn of_version(version: &VersionRow) -> (Cid, Record) {
     let mut record = version.record.clone();
-    record.properties.insert(NUMBER.into(), Property::Number(version.number.into()));
+    record
+        .properties
+        .insert(NUMBER.into(), Property::Number(version.number.into()));
     (version.id, record)
 }
 
 /// The record of a move. It is about a hash of its own, so that it replaces no earlier move.
 pub(super) fn of_move(row: &Row, moved: &Move) -> (Cid, Record) {
-    let Move { alias, sequence, id, .. } = moved;
+    let Move {
+        alias,
+        sequence,
+        id,
+        ..
+    } = moved;
     let media_type = format!("{}{MOVE_SUFFIX}", media_type(row.collection));
-    let key = Block::new(Codec::Raw, Hash::Sha2_256, format!("{media_type} {} {alias} {sequence}", row.name));
+    let key = Block::new(
+        Codec::Raw,
+        Hash::Sha2_256,
+        format!("{media_type} {} {alias} {sequence}", row.name),
+    );
 
     let mut properties = BTreeMap::from([
         ("alias".to_owned(), Property::Text(alias.clone())),
@@ -77,13 +93,21 @@ pub(super) fn of_move(row: &Row, moved: &Move) -> (Cid, Record) {
     ]);
     properties.extend(id.clone().map(|id| (TARGET.to_owned(), Property::Text(id))));
 
-    let record = Record { name: Some(row.name.clone()), media_type: Some(media_type), properties, ..Record::default() };
+    let record = Record {
+        name: Some(row.name.clone()),
+        media_type: Some(media_type),
+        properties,
+        ..Record::default()
+    };
     (*key.expect("a name and an alias fit a block").cid(), record)
 }
 
 /// Whether `found` makes `derived` needless. Two migrated moves may differ only in their targets, and share one record.
 pub(super) fn covers(found: &Record, derived: &Record) -> bool {
-    let mut properties = derived.properties.iter().filter(|(name, _)| *name != TARGET);
+    let mut properties = derived
+        .properties
+        .iter()
+        .filter(|(name, _)| *name != TARGET);
     found.name == derived.name
         && found.media_type == derived.media_type
         && properties.all(|(name, value)| found.properties.get(name) == Some(value))
@@ -92,7 +116,8 @@ pub(super) fn covers(found: &Record, derived: &Record) -> bool {
 /// A derived record, with what a user has added in the record that it replaces.
 pub(super) fn merged(mut own: Record, derived: Record) -> Record {
     own.properties.extend(derived.properties);
-    own.derived_from.retain(|source| !derived.derived_from.contains(source));
+    own.derived_from
+        .retain(|source| !derived.derived_from.contains(source));
 
     Record {
         name: derived.name,
@@ -123,14 +148,20 @@ pub(super) fn read(entry: &Entry) -> Option<Row> {
     let item = if is_move {
         Item::Move(Move {
             alias: check_alias(&get("alias")?).ok()?,
-            id: get(TARGET).map(|id| cid::parse(&id)).transpose().ok()?.map(|id| id.to_string()),
+            id: get(TARGET)
+                .map(|id| cid::parse(&id))
+                .transpose()
+                .ok()?
+                .map(|id| id.to_string()),
             sequence: get("sequence")?.parse().ok()?,
             author: entry.author.to_string(),
             created_ms: entry.stamp.ms,
         })
     } else {
         let mut record = record.clone();
-        record.properties.retain(|name, _| name != NUMBER && name != SEARCH_ONLY);
+        record
+            .properties
+            .retain(|name, _| name != NUMBER && name != SEARCH_ONLY);
         Item::Version(Box::new(VersionRow {
             id: Some(entry.cid).filter(|id| id.hash().size() == 32)?,
             number: get(NUMBER)?.parse().ok()?,
@@ -142,5 +173,9 @@ pub(super) fn read(entry: &Entry) -> Option<Row> {
             has_old_pins: true,
         }))
     };
-    Some(Row { collection, name, item })
+    Some(Row {
+        collection,
+        name,
+        item,
+    })
 }

@@ -40,7 +40,9 @@ impl FromStr for Collection {
     type Err = RegistryError;
 
     fn from_str(text: &str) -> Result<Self> {
-        let found = Collection::ALL.into_iter().find(|collection| collection.name() == text);
+        let found = Collection::ALL
+            .into_iter()
+            .find(|collection| collection.name() == text);
         found.ok_or_else(|| RegistryError::Invalid("the kind is dataset or model".into()))
     }
 }
@@ -61,12 +63,17 @@ pub(super) enum Selector {
 
 impl Reference {
     pub(super) fn latest(name: &str) -> Result<Self> {
-        Ok(Reference { name: check_name(name)?, selector: Selector::Latest })
+        Ok(Reference {
+            name: check_name(name)?,
+            selector: Selector::Latest,
+        })
     }
 
     /// Also takes the form `model:NAME@3` that replies have.
     pub fn parse_in(collection: Collection, text: &str) -> Result<Self> {
-        text.strip_prefix(&format!("{collection}:")).unwrap_or(text).parse()
+        text.strip_prefix(&format!("{collection}:"))
+            .unwrap_or(text)
+            .parse()
     }
 }
 
@@ -78,16 +85,23 @@ impl FromStr for Reference {
         let selector = match selector.parse() {
             Ok(number) => Selector::Number(number),
             Err(_) if selector == "latest" => Selector::Latest,
-            Err(_) if selector.len() > MAX_ALIAS_BYTES => Selector::Id(cid::parse(selector)?.to_string()),
+            Err(_) if selector.len() > MAX_ALIAS_BYTES => {
+                Selector::Id(cid::parse(selector)?.to_string())
+            }
             Err(_) => Selector::Alias(check_alias(selector)?),
         };
-        Ok(Reference { name: check_name(name)?, selector })
+        Ok(Reference {
+            name: check_name(name)?,
+            selector,
+        })
     }
 }
 
 fn is_word(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 /// Names are safe in queries, in terminals and as file names.

@@ -98,8 +98,16 @@ impl Row {
         match &self.item {
             Item::Version(version) => format!("{name}@{}", version.id),
             Item::Removed { id, .. } => format!("{name}@{id}"),
-            Item::Move(Move { sequence, alias, id, .. }) => {
-                format!("{name}@{sequence:010} {alias} {}", id.as_deref().unwrap_or_default())
+            Item::Move(Move {
+                sequence,
+                alias,
+                id,
+                ..
+            }) => {
+                format!(
+                    "{name}@{sequence:010} {alias} {}",
+                    id.as_deref().unwrap_or_default()
+                )
             }
         }
     }
@@ -118,7 +126,9 @@ impl Row {
 
     /// Whether it has the files of a version that `known`, a row with the same key, only describes.
     pub fn completes(&self, known: &Row) -> bool {
-        self.version().zip(known.version()).is_some_and(|(new, known)| new.is_held && !known.is_held)
+        self.version()
+            .zip(known.version())
+            .is_some_and(|(new, known)| new.is_held && !known.is_held)
     }
 }
 

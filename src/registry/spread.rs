@@ -15,14 +15,23 @@ const SMALL_BYTES: u64 = 2 << 20;
 
 impl Registry {
     /// Whether a version is to have `root` as a part. Only a push that waits learns whether new content can be found.
-    pub(super) async fn is_for_parts(&self, cluster: &Cluster, root: Cid, bytes: u64, wait: bool) -> Result<bool> {
+    pub(super) async fn is_for_parts(
+        &self,
+        cluster: &Cluster,
+        root: Cid,
+        bytes: u64,
+        wait: bool,
+    ) -> Result<bool> {
         if bytes <= SMALL_BYTES {
             return Ok(false);
         }
-        let Some(limits) = Box::pin(cluster.part_limits(Pool::default())).await? else { return Ok(false) };
+        let Some(limits) = Box::pin(cluster.part_limits(Pool::default())).await? else {
+            return Ok(false);
+        };
 
         let status = Box::pin(cluster.pin_status(root)).await?;
-        let is_kept = status.is_some_and(|status| status.complete() > 0 || status.is_being_copied());
+        let is_kept =
+            status.is_some_and(|status| status.complete() > 0 || status.is_being_copied());
         let will_be_spread = limits.can_share && limits.whole_pin() < bytes && bytes <= limits.room;
         Ok(is_kept || (wait && will_be_spread))
     }
@@ -30,9 +39,13 @@ impl Registry {
     /// For a node that has left its cluster. No member has all of a spread version, so those that held its top block
     /// bring it to the next cluster, where it is whole again once the other members have followed.
     pub(super) async fn keep_if_spread(&self, row: &mut Row) -> Result<bool> {
-        let Item::Version(version) = &mut row.item else { return Ok(false) };
+        let Item::Version(version) = &mut row.item else {
+            return Ok(false);
+        };
         for root in parts::block_roots(&version.id) {
-            if self.content.repo().blocks().has(&root).await? && !self.content.holds_on(root).await?.is_empty() {
+            if self.content.repo().blocks().has(&root).await?
+                && !self.content.holds_on(root).await?.is_empty()
+            {
                 version.is_held = true;
             }
         }

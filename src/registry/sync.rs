@@ -54,7 +54,12 @@ impl Registry {
     }
 
     /// Commits what `plan` makes of a name's current history; returns the history after that.
-    pub(super) async fn change(&self, collection: Collection, name: &str, plan: &mut Plan<'_>) -> Result<History> {
+    pub(super) async fn change(
+        &self,
+        collection: Collection,
+        name: &str,
+        plan: &mut Plan<'_>,
+    ) -> Result<History> {
         let scope = Scope::Name(collection, name);
         self.sync_records().await;
 
@@ -79,7 +84,11 @@ impl Registry {
         drop(writer);
 
         // Without a daemon, nothing else cleans up after interrupted changes of other names.
-        let scope = if self.cluster.is_some() { scope } else { Scope::All };
+        let scope = if self.cluster.is_some() {
+            scope
+        } else {
+            Scope::All
+        };
         if let Err(error) = self.tidy(scope).await {
             tracing::warn!(%error, "the records and local holds of datasets and models are updated later");
         }
@@ -87,7 +96,12 @@ impl Registry {
     }
 
     /// False after a conflict.
-    async fn commit(&self, writer: &Writer, authority: Authority<'_>, rows: Vec<Row>) -> Result<bool> {
+    async fn commit(
+        &self,
+        writer: &Writer,
+        authority: Authority<'_>,
+        rows: Vec<Row>,
+    ) -> Result<bool> {
         if rows.is_empty() {
             return Ok(true);
         }
@@ -95,9 +109,14 @@ impl Registry {
         // A member keeps this hold until the cluster has its copies, unless the content has only passed through.
         for row in &rows {
             if let Some(version) = row.version()
-                && (!matches!(authority, Authority::Leader(_)) || self.content.is_complete(version.id).await?)
+                && (!matches!(authority, Authority::Leader(_))
+                    || self.content.is_complete(version.id).await?)
             {
-                self.content.repo().pins().hold_for(&row.local_owner(), &version.id).await?;
+                self.content
+                    .repo()
+                    .pins()
+                    .hold_for(&row.local_owner(), &version.id)
+                    .await?;
             }
         }
 
@@ -105,29 +124,48 @@ impl Registry {
             Authority::Leader(cluster) => return self.append(writer, cluster, rows).await,
             Authority::Lone => Origin::Lone,
             Authority::Upgrading(cluster) => {
-                let ids = rows.iter().filter_map(Row::version).map(|version| version.id).collect();
+                let ids = rows
+                    .iter()
+                    .filter_map(Row::version)
+                    .map(|version| version.id)
+                    .collect();
                 Box::pin(cluster.pin_add(ids)).await?;
                 Origin::Unsent
             }
         };
-        let rows: Vec<_> = rows.into_iter().map(|row| StoredRow { row, origin }).collect();
+        let rows: Vec<_> = rows
+            .into_iter()
+            .map(|row| StoredRow { row, origin })
+            .collect();
         writer.put(&rows).await?;
         Ok(true)
     }
 
     /// Commits rows and their holds to the cluster. False after a conflict.
     async fn append(&self, writer: &Writer, cluster: &Cluster, rows: Vec<Row>) -> Result<bool> {
-        let Some(mut cursor) = self.table.cursor()? else { return Ok(false) };
-        let mut append = Append { id: random::bytes(), after: cursor.position, ..Append::default() };
+        let Some(mut cursor) = self.table.cursor()? else {
+            return Ok(false);
+        };
+        let mut append = Append {
+            id: random::bytes(),
+            after: cursor.position,
+            ..Append::default()
+        };
         let mut stored = Vec::new();
 
         for row in rows {
             let owner = Owner::Versions(row.full_name()).to_string();
             if let Some(version) = row.version().filter(|version| version.is_held) {
-                append.hold.push(Entry { name: Some(row.reference(version.number)), ..Entry::new(&owner, version.id) });
+                append.hold.push(Entry {
+                    name: Some(row.reference(version.number)),
+                    ..Entry::new(&owner, version.id)
+                });
             }
             if let Item::Removed { id, .. } = row.item
-                && let Some(StoredRow { row: old, origin: Origin::Cluster(number) }) = self.table.row(&row.key())?
+                && let Some(StoredRow {
+                    row: old,
+                    origin: Origin::Cluster(number),
+                }) = self.table.row(&row.key())?
             {
                 append.replaced.push(number);
                 append.release.push(EntryId::new(&owner, id));
@@ -137,8 +175,14 @@ impl Registry {
             }
 
             append.rows.push(cbor::to_vec(&row).into());
-            cursor.position = Position { number: cursor.position.number + 1, append: append.id };
-            stored.push(StoredRow { row, origin: Origin::Cluster(cursor.position.number) });
+            cursor.position = Position {
+                number: cursor.position.number + 1,
+                append: append.id,
+            };
+            stored.push(StoredRow {
+                row,
+                origin: Origin::Cluster(cursor.position.number),
+            });
         }
 
         if !cluster.append_to_registry(append).await? {
@@ -149,12 +193,18 @@ impl Registry {
     }
 
     /// Reads the cluster's new rows, and sends it those that it lacks.
-    fn exchange<'r: 'a, 'a>(&'r self, writer: &'a Writer, scope: Scope<'a>) -> BoxFuture<'a, Result<Authority<'r>>> {
+    fn exchange<'r: 'a, 'a>(
+        &'r self,
+        writer: &'a Writer,
+        scope: Scope<'a>,
+    ) -> BoxFuture<'a, Result<Authority<'r>>> {
         Box::pin(async move {
             let mut conflicts = 0;
             loop {
                 let authority = self.follow(writer).await?;
-                let Authority::Leader(cluster) = authority else { return Ok(authority) };
+                let Authority::Leader(cluster) = authority else {
+                    return Ok(authority);
+                };
                 if self.role()? == Some(Role::Leecher) {
                     return Ok(authority);
                 }
@@ -183,14 +233,23 @@ impl Registry {
     /// Copies the new rows of the node's cluster, if it has one.
     pub(super) async fn follow(&self, writer: &Writer) -> Result<Authority<'_>> {
         let membership = self.membership()?;
-        if self.table.cursor()?.is_some_and(|cursor| Some(cursor.cluster) != membership.map(|(_, id)| id)) {
+        if self
+            .table
+            .cursor()?
+            .is_some_and(|cursor| Some(cursor.cluster) != membership.map(|(_, id)| id))
+        {
             Box::pin(self.leave_cluster(writer)).await?;
         }
-        let Some((cluster, id)) = membership else { return Ok(Authority::Lone) };
+        let Some((cluster, id)) = membership else {
+            return Ok(Authority::Lone);
+        };
 
         loop {
             let known = self.table.cursor()?;
-            let mut cursor = known.unwrap_or(Cursor { cluster: id, position: Position::default() });
+            let mut cursor = known.unwrap_or(Cursor {
+                cluster: id,
+                position: Position::default(),
+            });
             let (page, is_last) = match cluster.registry_page(cursor.position).await? {
                 RegistryPage::Rows { rows, is_last } => (rows, is_last),
                 RegistryPage::Upgrading => return Ok(Authority::Upgrading(cluster)),
@@ -205,8 +264,15 @@ impl Registry {
                 cursor.position = numbered.position;
                 let Some(data) = numbered.data else { continue };
                 let row: Row = decode(&data)?;
-                if !self.table.row(&row.key())?.is_some_and(|own| own.row.completes(&row)) {
-                    rows.push(StoredRow { row, origin: Origin::Cluster(cursor.position.number) });
+                if !self
+                    .table
+                    .row(&row.key())?
+                    .is_some_and(|own| own.row.completes(&row))
+                {
+                    rows.push(StoredRow {
+                        row,
+                        origin: Origin::Cluster(cursor.position.number),
+                    });
                 }
             }
             if known != Some(cursor) {
@@ -224,7 +290,10 @@ impl Registry {
         }
         let cluster = self.cluster.as_ref().ok_or(RegistryError::NoDaemon)?;
         cluster.check_member()?;
-        Ok(Some((cluster, cluster.membership().ok_or(ClusterError::NotMember)?.cluster)))
+        Ok(Some((
+            cluster,
+            cluster.membership().ok_or(ClusterError::NotMember)?.cluster,
+        )))
     }
 
     /// The rows that the cluster lacks. What a node did before it joined moves no alias that another member has set.
@@ -245,7 +314,9 @@ impl Registry {
                 let name = stored.row.full_name();
                 stored.origin = Origin::Unsent;
                 if let Item::Move(moved) = &stored.row.item
-                    && last_movers.get(&(name.clone(), moved.alias.clone())).is_some_and(|last| *last != moved.author)
+                    && last_movers
+                        .get(&(name.clone(), moved.alias.clone()))
+                        .is_some_and(|last| *last != moved.author)
                 {
                     tracing::warn!(%name, alias = %moved.alias, "the cluster has this alias too, and keeps its own");
                     stored.origin = Origin::Foreign;
@@ -270,7 +341,15 @@ impl Registry {
         for stored in &mut rows {
             stored.origin = Origin::Unsent;
         }
-        writer.put_with_cursor(&rows, Some(Cursor { cluster, position: Position::default() })).await
+        writer
+            .put_with_cursor(
+                &rows,
+                Some(Cursor {
+                    cluster,
+                    position: Position::default(),
+                }),
+            )
+            .await
     }
 
     /// Makes the copy of a former cluster's table this node's own, as far as the node has the files or their top part.
@@ -287,8 +366,13 @@ impl Registry {
             }
         }
         for StoredRow { row, origin } in &mut rows {
-            let is_kept = kept_names.contains(&row.full_name()) && row.version().is_none_or(|version| version.is_held);
-            *origin = if is_kept { Origin::Lone } else { Origin::Foreign };
+            let is_kept = kept_names.contains(&row.full_name())
+                && row.version().is_none_or(|version| version.is_held);
+            *origin = if is_kept {
+                Origin::Lone
+            } else {
+                Origin::Foreign
+            };
         }
         writer.put_with_cursor(&rows, None).await
     }
@@ -308,7 +392,10 @@ fn truncate_to_entry(rows: &mut Vec<Row>) -> bool {
 async fn pause_after_conflict(conflicts: &mut u32) -> Result<()> {
     *conflicts += 1;
     if *conflicts > MAX_CONFLICTS {
-        return Err(ClusterError::Busy { what: "datasets and models, which others change at the same time" }.into());
+        return Err(ClusterError::Busy {
+            what: "datasets and models, which others change at the same time",
+        }
+        .into());
     }
     tokio::time::sleep((CONFLICT_PAUSE * *conflicts).mul_f64(random::fraction())).await;
     Ok(())

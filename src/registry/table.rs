@@ -41,12 +41,18 @@ pub(super) struct Writer {
 
 impl Table {
     pub fn new(repo: &Repo) -> Table {
-        Table { kv: repo.state().clone(), writing: Arc::default() }
+        Table {
+            kv: repo.state().clone(),
+            writing: Arc::default(),
+        }
     }
 
     pub async fn writer(&self) -> Writer {
         let guard = self.writing.clone().lock_owned().await;
-        Writer { kv: self.kv.clone(), guard: Arc::new(guard) }
+        Writer {
+            kv: self.kv.clone(),
+            guard: Arc::new(guard),
+        }
     }
 
     pub async fn rows(&self, scope: Scope<'_>) -> Result<Vec<StoredRow>> {
@@ -55,22 +61,35 @@ impl Table {
         let end = [&from[..], &[u8::MAX]].concat();
 
         let reading = spawn_blocking(move || -> Result<Vec<StoredRow>> {
-            let rows = kv.scan(ROWS, Bound::Included(&from), Bound::Excluded(&end), usize::MAX)?;
+            let rows = kv.scan(
+                ROWS,
+                Bound::Included(&from),
+                Bound::Excluded(&end),
+                usize::MAX,
+            )?;
             rows.iter().map(|(_, row)| decode(row)).collect()
         });
         reading.await.map_err(|_| RegistryError::Stopped)?
     }
 
     pub fn row(&self, key: &str) -> Result<Option<StoredRow>> {
-        self.kv.get(ROWS, key.as_bytes())?.map(|row| decode(&row)).transpose()
+        self.kv
+            .get(ROWS, key.as_bytes())?
+            .map(|row| decode(&row))
+            .transpose()
     }
 
     pub fn reference_of(&self, id: &str) -> Result<Option<String>> {
-        self.kv.get(REFERENCES, id.as_bytes())?.map(|reference| decode(&reference)).transpose()
+        self.kv
+            .get(REFERENCES, id.as_bytes())?
+            .map(|reference| decode(&reference))
+            .transpose()
     }
 
     pub fn cursor(&self) -> Result<Option<Cursor>> {
-        self.kv.get(SYNC, CURSOR)?.map_or(Ok(None), |cursor| decode(&cursor))
+        self.kv
+            .get(SYNC, CURSOR)?
+            .map_or(Ok(None), |cursor| decode(&cursor))
     }
 }
 
@@ -113,7 +132,11 @@ fn batch_of(rows: &[StoredRow]) -> Batch {
             Item::Removed { id, number } => (*id, *number),
             Item::Move(_) => continue,
         };
-        batch.put(REFERENCES, id.to_string(), cbor::to_vec(&stored.row.reference(number)));
+        batch.put(
+            REFERENCES,
+            id.to_string(),
+            cbor::to_vec(&stored.row.reference(number)),
+        );
     }
     batch
 }

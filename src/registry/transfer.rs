@@ -22,15 +22,25 @@ pub async fn export(repo: &Repo) -> Result<Vec<u8>> {
     let is_lone = Cluster::role_on_disk(repo.dir())?.is_none();
     let stored = Table::new(repo).rows(Scope::All).await?;
 
-    let visible = stored.into_iter().filter(|stored| is_lone || stored.origin != Origin::Foreign);
+    let visible = stored
+        .into_iter()
+        .filter(|stored| is_lone || stored.origin != Origin::Foreign);
     let rows: Vec<Row> = visible.map(|stored| stored.row).collect();
-    Ok(if rows.is_empty() { Vec::new() } else { cbor::to_vec(&rows) })
+    Ok(if rows.is_empty() {
+        Vec::new()
+    } else {
+        cbor::to_vec(&rows)
+    })
 }
 
 /// Adds an export to a repo that has its blocks. It removes no version, and moves no alias
 /// that the repo has moved on its own.
 pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
-    let rows: Vec<Row> = if exported.is_empty() { Vec::new() } else { decode(exported)? };
+    let rows: Vec<Row> = if exported.is_empty() {
+        Vec::new()
+    } else {
+        decode(exported)?
+    };
     rows.iter().try_for_each(check)?;
 
     let Registry { content, table, .. } = registry;
@@ -40,13 +50,18 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
     let keys: HashSet<String> = rows.iter().map(Row::key).collect();
     let mut own = table.rows(Scope::All).await?;
     own.retain(|stored| !keys.contains(&stored.row.key()));
-    let own_aliases: HashSet<String> = own.iter().filter_map(|stored| moved_alias(&stored.row)).collect();
+    let own_aliases: HashSet<String> = own
+        .iter()
+        .filter_map(|stored| moved_alias(&stored.row))
+        .collect();
 
     let mut imported = Imported::default();
     let mut new = Vec::new();
     for mut row in rows {
         let known = table.row(&row.key())?;
-        let is_settled = known.as_ref().is_some_and(|known| !row.completes(&known.row));
+        let is_settled = known
+            .as_ref()
+            .is_some_and(|known| !row.completes(&known.row));
         if is_settled || moved_alias(&row).is_some_and(|alias| own_aliases.contains(&alias)) {
             continue;
         }
@@ -59,7 +74,10 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
             imported.versions += 1;
             imported.without_files += u64::from(!is_held);
         }
-        new.push(StoredRow { row, origin: Origin::Lone });
+        new.push(StoredRow {
+            row,
+            origin: Origin::Lone,
+        });
     }
 
     writer.put(&new).await?;
@@ -69,7 +87,9 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
 /// Gives a version a hold of this node if all its blocks are here, and notes the outcome in the row.
 pub(super) async fn hold_if_stored(content: &Content, row: &mut Row) -> Result<bool> {
     let owner = row.local_owner();
-    let Item::Version(version) = &mut row.item else { return Ok(false) };
+    let Item::Version(version) = &mut row.item else {
+        return Ok(false);
+    };
 
     let _hold = content.hold(version.id).await?;
     version.is_held = content.has_all_blocks(&version.id).await?;
@@ -90,6 +110,8 @@ fn check(row: &Row) -> Result<()> {
 
 /// As `model:NAME@ALIAS`.
 fn moved_alias(row: &Row) -> Option<String> {
-    let Item::Move(moved) = &row.item else { return None };
+    let Item::Move(moved) = &row.item else {
+        return None;
+    };
     Some(format!("{}@{}", row.full_name(), moved.alias))
 }

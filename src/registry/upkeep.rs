@@ -74,9 +74,17 @@ impl Registry {
         }
 
         let inputs = Inputs {
-            records: if self.metadata.exists() { Some(self.metadata.totals().await?.digest) } else { None },
+            records: if self.metadata.exists() {
+                Some(self.metadata.totals().await?.digest)
+            } else {
+                None
+            },
             cursor: self.table.cursor()?,
-            role: self.cluster.as_ref().and_then(|cluster| cluster.membership()).map(|member| member.role),
+            role: self
+                .cluster
+                .as_ref()
+                .and_then(|cluster| cluster.membership())
+                .map(|member| member.role),
             leads: self.leads(),
         };
         if !self.needs_upkeep.swap(false, Ordering::Relaxed) && finished.as_ref() == Some(&inputs) {
@@ -101,7 +109,9 @@ impl Registry {
                 if let Item::Removed { id, number } = stored.row.item {
                     self.remove_leftovers(&stored.row, id, number).await?;
                 } else if role != Some(Role::Leecher) && stored.origin != Origin::Foreign {
-                    is_finished &= self.publish(&stored, role.is_none() || self.leads()).await?;
+                    is_finished &= self
+                        .publish(&stored, role.is_none() || self.leads())
+                        .await?;
                 }
             }
             Ok(self.release_holds(scope).await? && is_finished)
@@ -111,7 +121,11 @@ impl Registry {
     /// Removes this node's record of a removed version, and the pin that a push of an earlier release has made.
     async fn remove_leftovers(&self, row: &Row, id: Cid, number: u32) -> Result<()> {
         let repo = self.content.repo();
-        if repo.pins().get(&id)?.is_some_and(|pin| pin.name == Some(row.reference(number))) {
+        if repo
+            .pins()
+            .get(&id)?
+            .is_some_and(|pin| pin.name == Some(row.reference(number)))
+        {
             repo.pins().remove(&id, None).await?;
             if self.role()?.is_some() {
                 repo.pins().hand_over(vec![id]).await?;
@@ -119,7 +133,10 @@ impl Registry {
         }
 
         let entries = self.metadata.get(id).await?;
-        if entries.iter().any(|entry| entry.author == repo.peer_id() && records::read(entry).is_some()) {
+        if entries
+            .iter()
+            .any(|entry| entry.author == repo.peer_id() && records::read(entry).is_some())
+        {
             self.metadata.put(vec![(id, None)]).await?;
         }
         Ok(())
@@ -129,10 +146,16 @@ impl Registry {
     async fn publish(&self, stored: &StoredRow, stands_in: bool) -> Result<bool> {
         let me = self.content.repo().peer_id();
         let (is_author, created_ms, (cid, mut record)) = match &stored.row.item {
-            Item::Version(version) => (version.author == me, version.created_ms, records::of_version(version)),
-            Item::Move(moved) => {
-                (moved.author == me.to_string(), moved.created_ms, records::of_move(&stored.row, moved))
-            }
+            Item::Version(version) => (
+                version.author == me,
+                version.created_ms,
+                records::of_version(version),
+            ),
+            Item::Move(moved) => (
+                moved.author == me.to_string(),
+                moved.created_ms,
+                records::of_move(&stored.row, moved),
+            ),
             Item::Removed { .. } => return Ok(true),
         };
         if !is_author && !stands_in {
@@ -140,7 +163,11 @@ impl Registry {
         }
 
         let entries = self.metadata.get(cid).await?;
-        if entries.iter().filter_map(|entry| entry.record.as_ref()).any(|found| records::covers(found, &record)) {
+        if entries
+            .iter()
+            .filter_map(|entry| entry.record.as_ref())
+            .any(|found| records::covers(found, &record))
+        {
             return Ok(true);
         }
         if !is_author && time::unix_ms().abs_diff(created_ms) < AUTHOR_GRACE_MS {
@@ -151,10 +178,22 @@ impl Registry {
         if stored.origin != Origin::Unsent {
             records::mark_search_only(&mut record);
         }
-        let own: Option<Record> = entries.into_iter().find(|entry| entry.author == me).and_then(|entry| entry.record);
-        match self.metadata.put(vec![(cid, Some(records::merged(own.unwrap_or_default(), record)))]).await {
+        let own: Option<Record> = entries
+            .into_iter()
+            .find(|entry| entry.author == me)
+            .and_then(|entry| entry.record);
+        match self
+            .metadata
+            .put(vec![(
+                cid,
+                Some(records::merged(own.unwrap_or_default(), record)),
+            )])
+            .await
+        {
             Ok(_) => {}
-            Err(error @ MetadataError::Invalid { .. }) => tracing::warn!(%error, "queries do not find a version"),
+            Err(error @ MetadataError::Invalid { .. }) => {
+                tracing::warn!(%error, "queries do not find a version")
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(true)
@@ -180,10 +219,13 @@ impl Registry {
                 stored = self.table.row(&hold.owner.name)?;
             }
 
-            let version = stored.and_then(|stored| Some((stored.origin, stored.row.version()?.content)));
+            let version =
+                stored.and_then(|stored| Some((stored.origin, stored.row.version()?.content)));
             match version {
                 Some((Origin::Lone | Origin::Unsent | Origin::Foreign, _)) => {}
-                Some((Origin::Cluster(_), _)) if !self.has_copies(hold.root).await? => is_finished = false,
+                Some((Origin::Cluster(_), _)) if !self.has_copies(hold.root).await? => {
+                    is_finished = false
+                }
                 Some((Origin::Cluster(_), content)) => {
                     pins.hand_over(vec![hold.root, content]).await?;
                     pins.release_and_reclaim(&hold.owner).await?;
@@ -196,14 +238,20 @@ impl Registry {
     }
 
     async fn has_copies(&self, id: Cid) -> Result<bool> {
-        let Some(cluster) = &self.cluster else { return Ok(false) };
-        let Some(status) = Box::pin(cluster.pin_status(id)).await? else { return Ok(false) };
+        let Some(cluster) = &self.cluster else {
+            return Ok(false);
+        };
+        let Some(status) = Box::pin(cluster.pin_status(id)).await? else {
+            return Ok(false);
+        };
 
         // A cluster may have fewer members than the target.
         Ok(status.complete() >= status.replicas.len().min(status.target as usize).max(1))
     }
 
     fn leads(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.state_as_leader().is_some())
+        self.cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.state_as_leader().is_some())
     }
 }

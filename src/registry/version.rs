@@ -137,30 +137,55 @@ pub struct Log {
 impl Draft {
     /// Its record, still without number, size and sources.
     pub(super) fn record(&self, collection: Collection, root: Cid) -> Result<Record> {
-        if (self.metrics.len() + self.params.len()).max(self.sources.len()).max(self.aliases.len()) > MAX_ITEMS {
+        if (self.metrics.len() + self.params.len())
+            .max(self.sources.len())
+            .max(self.aliases.len())
+            > MAX_ITEMS
+        {
             let what = "metrics and parameters together, as many sources, and as many aliases";
-            return Err(RegistryError::Invalid(format!("a push has at most {MAX_ITEMS} {what}")));
+            return Err(RegistryError::Invalid(format!(
+                "a push has at most {MAX_ITEMS} {what}"
+            )));
         }
-        self.aliases.iter().try_for_each(|alias| check_alias(alias).map(drop))?;
-        let metrics = self.metrics.iter().map(|(name, value)| (format!("metrics.{name}"), value.to_string()));
-        let params = self.params.iter().map(|(name, value)| (format!("params.{name}"), value.clone()));
-        let texts = metrics.chain(params).chain([("content".to_owned(), root.to_string())]);
+        self.aliases
+            .iter()
+            .try_for_each(|alias| check_alias(alias).map(drop))?;
+        let metrics = self
+            .metrics
+            .iter()
+            .map(|(name, value)| (format!("metrics.{name}"), value.to_string()));
+        let params = self
+            .params
+            .iter()
+            .map(|(name, value)| (format!("params.{name}"), value.clone()));
+        let texts = metrics
+            .chain(params)
+            .chain([("content".to_owned(), root.to_string())]);
         Ok(Record {
             name: Some(check_name(&self.name)?),
             description: self.message.clone(),
             media_type: Some(media_type(collection)),
-            properties: texts.map(|(name, text)| (name, Property::Text(text))).collect(),
+            properties: texts
+                .map(|(name, text)| (name, Property::Text(text)))
+                .collect(),
             ..Record::default()
         })
     }
 }
 
 impl Version {
-    pub(super) fn new(collection: Collection, name: &str, row: &VersionRow, aliases: Vec<String>) -> Version {
+    pub(super) fn new(
+        collection: Collection,
+        name: &str,
+        row: &VersionRow,
+        aliases: Vec<String>,
+    ) -> Version {
         let record = &row.record;
         let below = |prefix: &'static str| {
             let properties = record.properties.iter();
-            properties.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), text(value))))
+            properties.filter_map(move |(name, value)| {
+                Some((name.strip_prefix(prefix)?.to_owned(), text(value)))
+            })
         };
         let finite = |value: String| value.parse::<f64>().ok().filter(|value| value.is_finite());
 
@@ -173,9 +198,18 @@ impl Version {
             size: record.size,
             message: record.description.clone(),
             aliases,
-            metrics: below("metrics.").filter_map(|(name, value)| Some((name, finite(value)?))).collect(),
+            metrics: below("metrics.")
+                .filter_map(|(name, value)| Some((name, finite(value)?)))
+                .collect(),
             params: below("params.").collect(),
-            sources: record.derived_from.iter().map(|cid| Source { cid: cid.to_string(), reference: None }).collect(),
+            sources: record
+                .derived_from
+                .iter()
+                .map(|cid| Source {
+                    cid: cid.to_string(),
+                    reference: None,
+                })
+                .collect(),
             author: row.author.to_string(),
             created_ms: row.created_ms,
             stale: false,

@@ -39,13 +39,21 @@ struct Round {
 }
 
 /// Announces multihashes, except those of recent roots. Returns those that no server has stored.
-pub(super) async fn publish(dht: Dht, shared: Arc<Announcements>, mut keys: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+pub(super) async fn publish(
+    dht: Dht,
+    shared: Arc<Announcements>,
+    mut keys: Vec<Vec<u8>>,
+) -> Vec<Vec<u8>> {
     if dht.is_alone() {
         return keys;
     }
     keys.retain(|key| !shared.take_root(key));
     let waiting = Waiting::new(&shared, keys.len());
-    let mut stored = dht.announce(&keys, &|stored| waiting.done(stored)).await.unwrap_or_default().into_iter();
+    let mut stored = dht
+        .announce(&keys, &|stored| waiting.done(stored))
+        .await
+        .unwrap_or_default()
+        .into_iter();
     keys.retain(|_| stored.next().is_none_or(|servers| servers == 0));
     keys
 }
@@ -73,14 +81,33 @@ pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
 ) {
     shared.track_roots();
     let reading = soft.clone();
-    let saved = spawn_blocking(move || cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok());
-    let (round, waiting) = (saved.await.ok().flatten().unwrap_or_default(), Waiting::new(&shared, 0));
-    Announcer { blocks, soft, shared, addresses, publish, round, left: Vec::new(), waiting }.run().await;
+    let saved = spawn_blocking(move || {
+        cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok()
+    });
+    let (round, waiting) = (
+        saved.await.ok().flatten().unwrap_or_default(),
+        Waiting::new(&shared, 0),
+    );
+    Announcer {
+        blocks,
+        soft,
+        shared,
+        addresses,
+        publish,
+        round,
+        left: Vec::new(),
+        waiting,
+    }
+    .run()
+    .await;
 }
 
 impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
     fn position(&self) -> Cursor {
-        Cursor { segment: self.round.segment, offset: self.round.offset }
+        Cursor {
+            segment: self.round.segment,
+            offset: self.round.offset,
+        }
     }
 
     async fn run(mut self) {
@@ -89,7 +116,11 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
         loop {
             // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
             let moved = self.addresses.has_changed().unwrap_or_default();
-            if ended && (moved || time::unix_ms().abs_diff(self.round.began_ms) >= REANNOUNCE.as_millis() as u64) {
+            if ended
+                && (moved
+                    || time::unix_ms().abs_diff(self.round.began_ms)
+                        >= REANNOUNCE.as_millis() as u64)
+            {
                 (self.round, ended) = (Round::default(), false);
             }
             let end = self.blocks.end();
@@ -109,11 +140,18 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
 
     /// Announces the blocks from the position to `end`, or the rest of an interrupted sweep.
     async fn sweep(&mut self, end: Cursor) -> io::Result<()> {
-        let resumed = self.round.sweep.map(|(segment, offset, slice)| (end.min(Cursor { segment, offset }), slice));
+        let resumed = self
+            .round
+            .sweep
+            .map(|(segment, offset, slice)| (end.min(Cursor { segment, offset }), slice));
         let (end, first_slice) = resumed.unwrap_or((end, 0));
         let (mut sweep, mut listed) = (Sweep::new(&self.shared, first_slice), self.position());
         while listed < end {
-            let (cids, next) = self.blocks.list(Some(listed), MAX_QUEUED).await.map_err(io::Error::other)?;
+            let (cids, next) = self
+                .blocks
+                .list(Some(listed), MAX_QUEUED)
+                .await
+                .map_err(io::Error::other)?;
             if !sweep.add(cids).await {
                 break;
             }
@@ -123,14 +161,17 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
         tokio::time::sleep(ROOTS_FIRST).await;
         loop {
             let batch = sweep.next_batch().await?;
-            self.left.extend(batch.into_iter().map(|cid| cid.hash().to_bytes()));
+            self.left
+                .extend(batch.into_iter().map(|cid| cid.hash().to_bytes()));
             while !self.send().await {
                 tokio::time::sleep(RETRY).await;
             }
             if self.round == Round::default() {
                 self.round.began_ms = time::unix_ms();
             }
-            self.round.sweep = sweep.next_slice.map(|slice| (listed.segment, listed.offset, slice));
+            self.round.sweep = sweep
+                .next_slice
+                .map(|slice| (listed.segment, listed.offset, slice));
             if self.round.sweep.is_none() {
                 break;
             }
@@ -187,12 +228,19 @@ mod tests {
         let put = async |number: u8| {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
             let key = block.cid().hash().to_bytes();
-            repo.blocks().put(vec![NewBlock { block, links: Vec::new() }]).await.unwrap();
+            repo.blocks()
+                .put(vec![NewBlock {
+                    block,
+                    links: Vec::new(),
+                }])
+                .await
+                .unwrap();
             key
         };
         let (moves, (sender, mut announced)) = (watch::Sender::new(0), mpsc::channel(1));
         let start = |fails_once: bool| {
-            let (tasks, sender, fails) = (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
+            let (tasks, sender, fails) =
+                (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
             let publish = move |mut keys: Vec<Vec<u8>>| {
                 let (sender, fails) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
                 keys.sort();
@@ -207,16 +255,32 @@ mod tests {
             };
             tasks.spawn(
                 "announce",
-                announce(repo.blocks().clone(), repo.soft().clone(), Arc::default(), moves.subscribe(), publish),
+                announce(
+                    repo.blocks().clone(),
+                    repo.soft().clone(),
+                    Arc::default(),
+                    moves.subscribe(),
+                    publish,
+                ),
             );
             tasks
         };
         let first = put(1).await;
         let tasks = start(true);
-        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&first));
+        assert_eq!(
+            announced.recv().await.unwrap(),
+            std::slice::from_ref(&first)
+        );
         let second = put(2).await;
-        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&second));
-        assert!(tokio::time::timeout(3 * LOOK, announced.recv()).await.is_err());
+        assert_eq!(
+            announced.recv().await.unwrap(),
+            std::slice::from_ref(&second)
+        );
+        assert!(
+            tokio::time::timeout(3 * LOOK, announced.recv())
+                .await
+                .is_err()
+        );
         tasks.shutdown(RETRY).await;
 
         let (third, fourth) = (put(3).await, put(4).await);
@@ -226,7 +290,10 @@ mod tests {
             assert_eq!(keys.unwrap().unwrap(), std::slice::from_ref(key));
         }
         moves.send_replace(1);
-        assert_eq!(announced.recv().await.unwrap(), Vec::from_iter(BTreeSet::from([first, second, third, fourth])));
+        assert_eq!(
+            announced.recv().await.unwrap(),
+            Vec::from_iter(BTreeSet::from([first, second, third, fourth]))
+        );
         tasks.stop();
     }
 
@@ -235,7 +302,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         Repo::init(folder.path()).unwrap();
         let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
-        let (moves, (sender, mut announced), tasks) = (watch::Sender::new(0), mpsc::channel(1), Tasks::new());
+        let (moves, (sender, mut announced), tasks) =
+            (watch::Sender::new(0), mpsc::channel(1), Tasks::new());
         let publish = move |keys| {
             let (sender, (done, wait)) = (sender.clone(), tokio::sync::oneshot::channel::<()>());
             async move {
@@ -246,13 +314,25 @@ mod tests {
         };
         tasks.spawn(
             "announce",
-            announce(repo.blocks().clone(), repo.soft().clone(), Arc::default(), moves.subscribe(), publish),
+            announce(
+                repo.blocks().clone(),
+                repo.soft().clone(),
+                Arc::default(),
+                moves.subscribe(),
+                publish,
+            ),
         );
         // Each block is stored while the one before is announced.
         let (mut sizes, mut pending) = (Vec::new(), None);
         for number in 0..3 {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
-            repo.blocks().put(vec![NewBlock { block, links: Vec::new() }]).await.unwrap();
+            repo.blocks()
+                .put(vec![NewBlock {
+                    block,
+                    links: Vec::new(),
+                }])
+                .await
+                .unwrap();
             moves.send_if_modified(|_| number == 2);
             drop(pending.take());
             let (keys, done): (Vec<_>, _) = announced.recv().await.unwrap();
@@ -268,21 +348,42 @@ mod tests {
         const BLOCKS: usize = MAX_QUEUED + 2000;
         let folder = tempfile::tempdir().unwrap();
         let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
-        let block = |n: usize| Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
+        let block =
+            |n: usize| Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
         repo.blocks()
-            .put((0..BLOCKS).map(|n| NewBlock { block: block(n), links: Vec::new() }).collect())
+            .put(
+                (0..BLOCKS)
+                    .map(|n| NewBlock {
+                        block: block(n),
+                        links: Vec::new(),
+                    })
+                    .collect(),
+            )
             .await
             .unwrap();
-        let (shared, (sender, mut announced)) = (Arc::new(Announcements::default()), mpsc::channel(1));
+        let (shared, (sender, mut announced)) =
+            (Arc::new(Announcements::default()), mpsc::channel(1));
         let publish = move |keys: Vec<Vec<u8>>| {
             let (done, wait) = tokio::sync::oneshot::channel::<()>();
-            let slices: Vec<_> = keys.iter().map(|key| Hash::Sha2_256.digest(key).unwrap().digest()[0]).collect();
+            let slices: Vec<_> = keys
+                .iter()
+                .map(|key| Hash::Sha2_256.digest(key).unwrap().digest()[0])
+                .collect();
             sender.try_send((slices, done)).unwrap();
             futures::FutureExt::map(wait, |_| Vec::new())
         };
         let start = || {
             let (tasks, blocks, soft) = (Tasks::new(), repo.blocks().clone(), repo.soft().clone());
-            tasks.spawn("announce", announce(blocks, soft, shared.clone(), watch::channel(0).1, publish.clone()));
+            tasks.spawn(
+                "announce",
+                announce(
+                    blocks,
+                    soft,
+                    shared.clone(),
+                    watch::channel(0).1,
+                    publish.clone(),
+                ),
+            );
             tasks
         };
         let tasks = start();

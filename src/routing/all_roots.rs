@@ -22,7 +22,12 @@ const KEY: &[u8] = b"roots";
 
 /// The next slice of a sweep that a restart has interrupted.
 pub(super) async fn load(soft: Arc<dyn Kv>) -> Option<u8> {
-    spawn_blocking(move || soft.get(TABLE, KEY)).await.ok()?.ok()??.first().copied()
+    spawn_blocking(move || soft.get(TABLE, KEY))
+        .await
+        .ok()?
+        .ok()??
+        .first()
+        .copied()
 }
 
 /// Saves the next slice; `None` at the end of the sweep.
@@ -56,7 +61,11 @@ pub(super) async fn sweep(
             cids.iter().for_each(|cid| shared.add_root(cid));
             let results = publish(publisher.clone(), cids, shared.clone()).await;
             shared.stat().swept += results.len() as u64;
-            let unstored = results.into_iter().filter(|(_, stored)| !stored).map(|(cid, _)| cid).collect();
+            let unstored = results
+                .into_iter()
+                .filter(|(_, stored)| !stored)
+                .map(|(cid, _)| cid)
+                .collect();
             let _ = failed.send(unstored).await;
             if is_last && sweep.next_slice.is_some() {
                 save(soft.clone(), sweep.next_slice).await;
@@ -74,7 +83,11 @@ async fn collect(pages: &RootPages, after: &mut Option<Cid>, sweep: &mut Sweep) 
     loop {
         let page = pages(cids.last().copied().or(*after), PAGE).await;
         cids.extend(&page);
-        if let Some(last) = cids.last().copied().filter(|_| page.is_empty() || cids.len() >= MAX_QUEUED) {
+        if let Some(last) = cids
+            .last()
+            .copied()
+            .filter(|_| page.is_empty() || cids.len() >= MAX_QUEUED)
+        {
             if !sweep.add(std::mem::take(&mut cids)).await {
                 return false;
             }

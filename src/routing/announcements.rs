@@ -57,12 +57,16 @@ impl Announcements {
     }
 
     fn roots(&self) -> Option<MutexGuard<'_, HashSet<Vec<u8>>>> {
-        self.roots.get().map(|roots| roots.lock().unwrap_or_else(PoisonError::into_inner))
+        self.roots
+            .get()
+            .map(|roots| roots.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Records that a block is announced as a root.
     pub(super) fn add_root(&self, cid: &Cid) {
-        let Some(mut roots) = self.roots() else { return };
+        let Some(mut roots) = self.roots() else {
+            return;
+        };
         // A forgotten root is only announced twice.
         if roots.len() >= 2 * MAX_QUEUED {
             roots.clear();
@@ -85,7 +89,10 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn new(shared: &Arc<Announcements>, count: usize) -> Self {
         shared.stat().queued += count as u64;
-        Waiting { shared: shared.clone(), count: AtomicU64::new(count as u64) }
+        Waiting {
+            shared: shared.clone(),
+            count: AtomicU64::new(count as u64),
+        }
     }
 
     pub(super) fn set(&self, count: u64) {
@@ -98,7 +105,11 @@ impl Waiting {
         let mut stat = self.shared.stat();
         self.count.fetch_sub(1, Ordering::Relaxed);
         stat.queued -= 1;
-        if stored { stat.announced += 1 } else { stat.failed += 1 }
+        if stored {
+            stat.announced += 1
+        } else {
+            stat.failed += 1
+        }
     }
 }
 
@@ -118,9 +129,17 @@ pub(super) struct Sweep {
 
 impl Sweep {
     pub(super) fn new(shared: &Arc<Announcements>, first_slice: u8) -> Self {
-        let dir = shared.scratch.get().cloned().unwrap_or_else(std::env::temp_dir);
+        let dir = shared
+            .scratch
+            .get()
+            .cloned()
+            .unwrap_or_else(std::env::temp_dir);
         let order = Arc::new(Mutex::new(SweepOrder::new(&dir, first_slice)));
-        Sweep { order, waiting: Waiting::new(shared, 0), next_slice: None }
+        Sweep {
+            order,
+            waiting: Waiting::new(shared, 0),
+            next_slice: None,
+        }
     }
 
     async fn call<T: Send + 'static>(
@@ -128,7 +147,9 @@ impl Sweep {
         call: impl FnOnce(&mut SweepOrder) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let order = self.order.clone();
-        let done = spawn_blocking(move || call(&mut order.lock().unwrap_or_else(PoisonError::into_inner))).await?;
+        let done =
+            spawn_blocking(move || call(&mut order.lock().unwrap_or_else(PoisonError::into_inner)))
+                .await?;
         let order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
         self.waiting.set(order.remaining());
         self.next_slice = order.next_slice();
@@ -138,7 +159,11 @@ impl Sweep {
     /// Adds about [`MAX_QUEUED`] CIDs. False when the disk does not take them: they are left to another sweep.
     pub(super) async fn add(&mut self, cids: Vec<Cid>) -> bool {
         let added = self.call(move |order| order.push(&cids)).await;
-        added.inspect_err(|error| tracing::warn!(%error, "announcing takes longer without a temporary file")).is_ok()
+        added
+            .inspect_err(
+                |error| tracing::warn!(%error, "announcing takes longer without a temporary file"),
+            )
+            .is_ok()
     }
 
     /// The next neighbouring CIDs.

@@ -78,14 +78,23 @@ pub(super) async fn publish(
     shared: Arc<Announcements>,
 ) -> Vec<(Cid, bool)> {
     let waiting = Waiting::new(&shared, cids.len());
-    let stored = match publisher.publish(cids.iter().map(|cid| cid.hash().to_bytes()).collect(), waiting).await {
+    let stored = match publisher
+        .publish(
+            cids.iter().map(|cid| cid.hash().to_bytes()).collect(),
+            waiting,
+        )
+        .await
+    {
         Ok(stored) => stored,
         Err(error) => {
             tracing::debug!(%error, "publishing provider records failed");
             vec![0; cids.len()]
         }
     };
-    cids.into_iter().zip(stored).map(|(cid, stored)| (cid, stored > 0)).collect()
+    cids.into_iter()
+        .zip(stored)
+        .map(|(cid, stored)| (cid, stored > 0))
+        .collect()
 }
 
 /// Forwards the first CID at once, and then those that have come during each pause, so that they are announced together.
@@ -122,7 +131,17 @@ pub(super) async fn announcer(
     let (report_failed, mut failed) = mpsc::channel(1);
     let sweep_from = |slice, pages: Option<RootPages>| {
         let (soft, failed) = (progress.soft.clone(), report_failed.clone());
-        Some(all_roots::sweep(publisher.clone(), pages?, slice, soft, shared.clone(), failed).boxed())
+        Some(
+            all_roots::sweep(
+                publisher.clone(),
+                pages?,
+                slice,
+                soft,
+                shared.clone(),
+                failed,
+            )
+            .boxed(),
+        )
     };
     let mut sweep = None;
     let mut resume = all_roots::load(progress.soft.clone()).await;
@@ -156,7 +175,9 @@ pub(super) async fn announcer(
         }
         waiting.set(queue.len().saturating_sub(in_active) as u64);
         shared.stat().sweeping = sweep.is_some();
-        let due = queue.next_due().map(|at| at.saturating_duration_since(time::now()));
+        let due = queue
+            .next_due()
+            .map(|at| at.saturating_duration_since(time::now()));
         let due = due.map(|due| if alone { due.max(LOOK) } else { due });
         tokio::select! {
             Some(results) = active.next(), if !active.is_empty() => {
@@ -235,7 +256,12 @@ mod tests {
 
     fn progress() -> Progress {
         let (shared, clock) = Default::default();
-        Progress { soft: Arc::new(MemoryKv::new()), shared, addresses: watch::channel(0).1, clock }
+        Progress {
+            soft: Arc::new(MemoryKv::new()),
+            shared,
+            addresses: watch::channel(0).1,
+            clock,
+        }
     }
 
     #[derive(Clone)]
@@ -264,18 +290,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_peers_announcements_wait_until_adds_pause() {
-        let cid = |n: u8| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid();
+        let cid = |n: u8| {
+            *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+                .unwrap()
+                .cid()
+        };
         let (records, mut published) = mpsc::channel(64);
-        let publisher = MockPublisher { alone: Arc::new(AtomicBool::new(true)), records };
+        let publisher = MockPublisher {
+            alone: Arc::new(AtomicBool::new(true)),
+            records,
+        };
         let (announce, intake) = mpsc::channel(64);
         let (_events, events) = broadcast::channel(1);
         let (_roots, roots) = watch::channel(None);
         let tasks = Tasks::new();
-        tasks.spawn("announce", announcer(publisher.clone(), events, intake, roots, progress()));
+        tasks.spawn(
+            "announce",
+            announcer(publisher.clone(), events, intake, roots, progress()),
+        );
         for n in 0..20 {
             announce.send(cid(n)).await.unwrap();
             tokio::time::sleep(QUIET * 4 / 5).await;
-            assert!(published.is_empty(), "{n} is announced while there is more to come");
+            assert!(
+                published.is_empty(),
+                "{n} is announced while there is more to come"
+            );
         }
         for n in 0..20 {
             assert_eq!(published.recv().await.unwrap(), cid(n).hash().to_bytes());
@@ -284,24 +323,38 @@ mod tests {
         for n in 20..20 + MAX_ACTIVE as u8 {
             announce.send(cid(n)).await.unwrap();
             let soon = tokio::time::timeout(QUIET / 50, published.recv()).await;
-            assert_eq!(soon.expect("it is announced at once").unwrap(), cid(n).hash().to_bytes());
+            assert_eq!(
+                soon.expect("it is announced at once").unwrap(),
+                cid(n).hash().to_bytes()
+            );
         }
         tasks.stop();
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_first_of_many_copies_is_announced_at_once_and_the_others_in_a_burst() {
-        let cid = |n: u8| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid();
-        let ((later, from), (to, mut forwarded), tasks) = (mpsc::channel(64), mpsc::channel(64), Tasks::new());
+        let cid = |n: u8| {
+            *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+                .unwrap()
+                .cid()
+        };
+        let ((later, from), (to, mut forwarded), tasks) =
+            (mpsc::channel(64), mpsc::channel(64), Tasks::new());
         tasks.spawn("forward", forward_in_bursts(from, to));
         let began = time::timer_now();
         later.send(cid(0)).await.unwrap();
-        assert_eq!((forwarded.recv().await, time::timer_now()), (Some(cid(0)), began));
+        assert_eq!(
+            (forwarded.recv().await, time::timer_now()),
+            (Some(cid(0)), began)
+        );
         for n in 1..10 {
             later.send(cid(n)).await.unwrap();
         }
         for n in 1..10 {
-            assert_eq!((forwarded.recv().await, time::timer_now()), (Some(cid(n)), began + BURST_PAUSE));
+            assert_eq!(
+                (forwarded.recv().await, time::timer_now()),
+                (Some(cid(n)), began + BURST_PAUSE)
+            );
         }
         tasks.stop();
     }
@@ -333,7 +386,10 @@ mod tests {
         let (_events, events) = broadcast::channel(1);
         let (_roots, roots) = watch::channel(None);
         let tasks = Tasks::new();
-        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress()));
+        tasks.spawn(
+            "announce",
+            announcer(CountingPublisher(sizes), events, intake, roots, progress()),
+        );
         for n in 0..CIDS {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
             announce.send(*block.cid()).await.unwrap();
@@ -356,12 +412,27 @@ mod tests {
         let (_events, events) = broadcast::channel(1);
         let (_roots, roots) = watch::channel(None);
         // It gets no record.
-        announce.try_send(*Block::new(Codec::Raw, Hash::Identity, vec![1]).unwrap().cid()).unwrap();
+        announce
+            .try_send(
+                *Block::new(Codec::Raw, Hash::Identity, vec![1])
+                    .unwrap()
+                    .cid(),
+            )
+            .unwrap();
         for n in 0..10 {
-            announce.try_send(*Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).unwrap();
+            announce
+                .try_send(
+                    *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+                        .unwrap()
+                        .cid(),
+                )
+                .unwrap();
         }
         let tasks = Tasks::new();
-        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress()));
+        tasks.spawn(
+            "announce",
+            announcer(CountingPublisher(sizes), events, intake, roots, progress()),
+        );
         assert_eq!(published.recv().await, Some(10));
         tasks.stop();
     }
@@ -391,7 +462,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_reprovide_longer_than_its_interval_reaches_the_last_root() {
         let all: Vec<Cid> = (0..MAX_QUEUED as u32 / 2 + 1000)
-            .map(|n| *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid())
+            .map(|n| {
+                *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+                    .unwrap()
+                    .cid()
+            })
             .collect();
         let last = all[all.len() - 1].hash().to_bytes();
         let place: HashMap<Cid, usize> = all.iter().enumerate().map(|(n, cid)| (*cid, n)).collect();
@@ -410,21 +485,34 @@ mod tests {
         let (_events, events) = broadcast::channel(1);
         let (lists, roots) = watch::channel(None);
         let tasks = Tasks::new();
-        tasks.spawn("announce", announcer(SlowPublisher(records), events, intake, roots, progress()));
+        tasks.spawn(
+            "announce",
+            announcer(SlowPublisher(records), events, intake, roots, progress()),
+        );
         lists.send(Some(list)).unwrap();
         let reached = async { while published.recv().await.unwrap() != last {} };
-        tokio::time::timeout(REANNOUNCE * 30, reached).await.expect("the last root is announced");
+        tokio::time::timeout(REANNOUNCE * 30, reached)
+            .await
+            .expect("the last root is announced");
         tasks.stop();
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_sweep_continues_after_a_restart() {
-        let mut all: Vec<Cid> =
-            (0..9).map(|n| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).collect();
+        let mut all: Vec<Cid> = (0..9)
+            .map(|n| {
+                *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+                    .unwrap()
+                    .cid()
+            })
+            .collect();
         let (progress, listed) = (progress(), all.clone());
         all_roots::save(progress.soft.clone(), Some(128)).await;
         let list: RootPages = Arc::new(move |after, _| {
-            let start = listed.iter().position(|cid| Some(*cid) == after).map_or(0, |at| at + 1);
+            let start = listed
+                .iter()
+                .position(|cid| Some(*cid) == after)
+                .map_or(0, |at| at + 1);
             std::future::ready(listed[start..].to_vec()).boxed()
         });
         let (records, mut published) = mpsc::channel(64);
@@ -432,9 +520,17 @@ mod tests {
         let (_events, events) = broadcast::channel(1);
         let (lists, roots) = watch::channel(None);
         let tasks = Tasks::new();
-        tasks.spawn("announce", announcer(SlowPublisher(records), events, intake, roots, progress));
+        tasks.spawn(
+            "announce",
+            announcer(SlowPublisher(records), events, intake, roots, progress),
+        );
         lists.send(Some(list)).unwrap();
-        let slice = |cid: &Cid| Hash::Sha2_256.digest(&cid.hash().to_bytes()).unwrap().digest()[0];
+        let slice = |cid: &Cid| {
+            Hash::Sha2_256
+                .digest(&cid.hash().to_bytes())
+                .unwrap()
+                .digest()[0]
+        };
         all.sort_by_key(slice);
         // The next sweep has all.
         for cid in all.iter().filter(|cid| slice(cid) >= 128).chain(&all) {
@@ -445,28 +541,51 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_sweep_begins_soon_after_a_long_suspend_or_a_move() {
-        let root = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
-        let list: RootPages =
-            Arc::new(move |after, _| std::future::ready(Vec::from_iter(after.xor(Some(root)))).boxed());
+        let root = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1])
+            .unwrap()
+            .cid();
+        let list: RootPages = Arc::new(move |after, _| {
+            std::future::ready(Vec::from_iter(after.xor(Some(root)))).boxed()
+        });
         let ((sizes, mut published), (moves, addresses)) = (mpsc::channel(64), watch::channel(0));
-        let progress = Progress { addresses, ..progress() };
+        let progress = Progress {
+            addresses,
+            ..progress()
+        };
         let (_announce, intake) = mpsc::channel(64);
         let (peers, events) = broadcast::channel(1);
-        let ((lists, roots), clock, tasks) = (watch::channel(None), progress.clock.clone(), Tasks::new());
-        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress));
+        let ((lists, roots), clock, tasks) =
+            (watch::channel(None), progress.clock.clone(), Tasks::new());
+        tasks.spawn(
+            "announce",
+            announcer(CountingPublisher(sizes), events, intake, roots, progress),
+        );
         lists.send(Some(list)).unwrap();
         assert_eq!(published.recv().await, Some(1));
-        assert!(tokio::time::timeout(REANNOUNCE / 4, published.recv()).await.is_err());
+        assert!(
+            tokio::time::timeout(REANNOUNCE / 4, published.recv())
+                .await
+                .is_err()
+        );
         clock.set_wrong(4 * REANNOUNCE.as_millis() as i64);
-        assert_eq!(tokio::time::timeout(Duration::from_secs(90), published.recv()).await, Ok(Some(1)));
+        assert_eq!(
+            tokio::time::timeout(Duration::from_secs(90), published.recv()).await,
+            Ok(Some(1))
+        );
         // Peers come and go meanwhile.
         tasks.spawn("peers", async move {
-            while peers.send(PeerEvent::Disconnected(crate::base::PeerId::random())).is_ok() {
+            while peers
+                .send(PeerEvent::Disconnected(crate::base::PeerId::random()))
+                .is_ok()
+            {
                 tokio::time::sleep(MOVE_SETTLE / 2).await;
             }
         });
         moves.send_replace(1);
-        assert_eq!(tokio::time::timeout(10 * MOVE_SETTLE, published.recv()).await, Ok(Some(1)));
+        assert_eq!(
+            tokio::time::timeout(10 * MOVE_SETTLE, published.recv()).await,
+            Ok(Some(1))
+        );
         tasks.stop();
     }
 }

@@ -55,13 +55,24 @@ impl Hints {
         if hints.len() >= MAX_PER_KEY {
             hints.remove(0);
         }
-        hints.push(Hint { peer, addrs, at: now });
+        hints.push(Hint {
+            peer,
+            addrs,
+            at: now,
+        });
     }
 
     /// The peers hinted for `cid`, the newest hint first.
     pub fn get(&self, cid: &Cid, now: Instant) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let hints = self.keys.get(cid.hash()).map(Vec::as_slice).unwrap_or_default();
-        let fresh = hints.iter().rev().filter(|h| now.saturating_duration_since(h.at) < KEEP);
+        let hints = self
+            .keys
+            .get(cid.hash())
+            .map(Vec::as_slice)
+            .unwrap_or_default();
+        let fresh = hints
+            .iter()
+            .rev()
+            .filter(|h| now.saturating_duration_since(h.at) < KEEP);
         fresh.map(|h| (h.peer, h.addrs.clone())).collect()
     }
 }
@@ -87,7 +98,10 @@ pub enum Fitness {
 impl<T> CandidateFilter<T> {
     /// A filter for one search, which never returns `own`.
     pub fn new(own: PeerId) -> Self {
-        CandidateFilter { seen: HashSet::from([own]), resting: Vec::new() }
+        CandidateFilter {
+            seen: HashSet::from([own]),
+            resting: Vec::new(),
+        }
     }
 
     /// Returns a found candidate if the search is to return it now.
@@ -114,7 +128,9 @@ mod tests {
     use crate::base::{Block, Codec, Hash, time};
 
     fn cid(n: u32) -> Cid {
-        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid()
+        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+            .unwrap()
+            .cid()
     }
 
     #[test]
@@ -122,7 +138,9 @@ mod tests {
         let mut hints = Hints::new();
         let now = time::now();
         let peers: Vec<PeerId> = (0..20).map(|_| PeerId::random()).collect();
-        peers.iter().for_each(|p| hints.add(&cid(1), *p, vec![], now));
+        peers
+            .iter()
+            .for_each(|p| hints.add(&cid(1), *p, vec![], now));
         let got: Vec<PeerId> = hints.get(&cid(1), now).into_iter().map(|h| h.0).collect();
         assert_eq!(got.len(), MAX_PER_KEY);
         assert_eq!(got[0], peers[19]);

@@ -68,24 +68,36 @@ pub(crate) struct Placements {
 impl Placements {
     pub(super) fn new(locator: Weak<dyn Locator>, tasks: Tasks) -> Self {
         let answers = Arc::new(Mutex::new(LruCache::sparse(MAX_ANSWERS)));
-        Placements { locator, answers, last_failure: Arc::default(), tasks }
+        Placements {
+            locator,
+            answers,
+            last_failure: Arc::default(),
+            tasks,
+        }
     }
 
     pub(super) fn is_member(&self) -> bool {
-        self.locator.upgrade().is_some_and(|locator| locator.is_member())
+        self.locator
+            .upgrade()
+            .is_some_and(|locator| locator.is_member())
     }
 
     /// For a reader, which waits for it. While the cluster does not answer, this is an older answer or `None`.
     pub(crate) async fn get(&self, cid: Cid) -> Option<Arc<Placement>> {
-        let answer = lock(&self.answers).get_or_insert(cid, || watch::Sender::new(Answer::default())).clone();
+        let answer = lock(&self.answers)
+            .get_or_insert(cid, || watch::Sender::new(Answer::default()))
+            .clone();
         let is_paused = lock(&self.last_failure).is_some_and(|at| at.elapsed() < FAILURE_PAUSE);
         let is_due = answer.send_if_modified(|answer| {
-            !is_paused && answer.fresh_until < Some(time::now()) && !std::mem::replace(&mut answer.is_asked, true)
+            !is_paused
+                && answer.fresh_until < Some(time::now())
+                && !std::mem::replace(&mut answer.is_asked, true)
         });
 
         // Readers share the call. It has a task of its own, because a reader that is ahead is not polled.
         if is_due {
-            self.tasks.spawn("locate", self.clone().refresh(cid, answer.clone()));
+            self.tasks
+                .spawn("locate", self.clone().refresh(cid, answer.clone()));
         }
         let mut changes = answer.subscribe();
         while changes.borrow_and_update().is_asked {
@@ -102,7 +114,11 @@ impl Placements {
         answer.send_modify(|answer| {
             answer.is_asked = false;
             if let Some(placement) = placement {
-                let lifetime = if placement.parts.is_empty() { LIFETIME } else { PARTS_LIFETIME };
+                let lifetime = if placement.parts.is_empty() {
+                    LIFETIME
+                } else {
+                    PARTS_LIFETIME
+                };
                 answer.fresh_until = Some(time::now() + lifetime);
                 answer.placement = Some(Arc::new(placement));
             }
@@ -112,7 +128,10 @@ impl Placements {
     /// Asks the cluster now.
     pub(crate) async fn ask(&self, cid: Cid) -> Option<Placement> {
         let locator = self.locator.upgrade()?;
-        let placement = tokio::time::timeout(CALL_TIMEOUT, locator.locate(cid)).await.ok().flatten();
+        let placement = tokio::time::timeout(CALL_TIMEOUT, locator.locate(cid))
+            .await
+            .ok()
+            .flatten();
         *lock(&self.last_failure) = placement.is_none().then(time::now);
         placement
     }
@@ -136,7 +155,9 @@ mod tests {
         }
 
         fn locate(&self, _: Cid) -> BoxFuture<'_, Option<Placement>> {
-            tokio::task::yield_now().map(|()| Some(Placement::default())).boxed()
+            tokio::task::yield_now()
+                .map(|()| Some(Placement::default()))
+                .boxed()
         }
     }
 
@@ -148,6 +169,9 @@ mod tests {
         assert!((&mut parked).now_or_never().is_none());
 
         let other = tokio::time::timeout(FAILURE_PAUSE, placements.get(Cid::default())).await;
-        assert!(Arc::ptr_eq(&other.unwrap().unwrap(), &parked.await.unwrap()));
+        assert!(Arc::ptr_eq(
+            &other.unwrap().unwrap(),
+            &parked.await.unwrap()
+        ));
     }
 }

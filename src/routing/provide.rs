@@ -21,7 +21,10 @@ pub const MAX_ACTIVE: usize = 8;
 const SERVERS_PER_CID: usize = 5;
 const ALWAYS_TOGETHER: usize = 32;
 
-const BACKOFF: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(300) };
+const BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(300),
+};
 /// After this many failures in a row a CID is left to the next reprovide.
 const MAX_TRIES: u32 = 20;
 
@@ -69,13 +72,18 @@ impl ProvideQueue {
     pub fn push_failed(&mut self, cid: Cid, now: Instant, jitter: f64) {
         if self.known.len() < MAX_QUEUED && self.known.insert(cid, 1).is_none() {
             self.seq += 1;
-            self.later.insert((now + BACKOFF.wait(1, jitter), self.seq), cid);
+            self.later
+                .insert((now + BACKOFF.wait(1, jitter), self.seq), cid);
         }
     }
 
     /// Makes CIDs whose backoff has expired ready again.
     pub fn wake(&mut self, now: Instant) {
-        while let Some(entry) = self.later.first_entry().filter(|entry| entry.key().0 <= now) {
+        while let Some(entry) = self
+            .later
+            .first_entry()
+            .filter(|entry| entry.key().0 <= now)
+        {
             let cid = entry.remove();
             self.ready.push_back(cid);
         }
@@ -124,12 +132,14 @@ impl ProvideQueue {
             }
         };
         self.seq += 1;
-        self.later.insert((now + BACKOFF.wait(tries, jitter), self.seq), cid);
+        self.later
+            .insert((now + BACKOFF.wait(tries, jitter), self.seq), cid);
     }
 
     /// Ends every backoff, because the network has changed.
     pub fn hurry(&mut self) {
-        self.ready.extend(std::mem::take(&mut self.later).into_values());
+        self.ready
+            .extend(std::mem::take(&mut self.later).into_values());
     }
 
     /// When the next backoff expires; `None` without any.
@@ -144,7 +154,9 @@ mod tests {
     use crate::base::{Block, Codec, Hash, time};
 
     fn cid(n: u32) -> Cid {
-        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid()
+        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+            .unwrap()
+            .cid()
     }
 
     #[test]
@@ -171,11 +183,22 @@ mod tests {
         (100..1000).for_each(|n| assert!(q.push(cid(n))));
         let all = q.pop_together(200).unwrap();
         assert_eq!(all.len(), ALWAYS_TOGETHER - 2 + 900);
-        q.done_together(all.into_iter().enumerate().map(|(n, cid)| (cid, n > 2)).collect(), now, 0.0);
+        q.done_together(
+            all.into_iter()
+                .enumerate()
+                .map(|(n, cid)| (cid, n > 2))
+                .collect(),
+            now,
+            0.0,
+        );
         assert_eq!((q.len(), q.active), (4, 1));
         q.hurry();
         assert_eq!(q.pop_together(200).unwrap().len(), 1);
-        assert_eq!(q.pop_together(10).unwrap().len(), 2, "a small DHT is one region");
+        assert_eq!(
+            q.pop_together(10).unwrap().len(),
+            2,
+            "a small DHT is one region"
+        );
     }
 
     #[test]

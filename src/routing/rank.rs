@@ -31,11 +31,26 @@ mod tests {
     fn usable_then_score_then_the_order_given() {
         let peers: Vec<PeerId> = (0..5).map(|_| PeerId::random()).collect();
         let status = |p: &PeerId| match peers.iter().position(|q| q == p) {
-            Some(0) => PeerStatus { usable: false, value: 0.9 },
-            Some(1) => PeerStatus { usable: true, value: 0.2 },
-            Some(2) => PeerStatus { usable: true, value: 0.8 },
-            Some(3) => PeerStatus { usable: true, value: 0.2 },
-            _ => PeerStatus { usable: true, value: 0.5 },
+            Some(0) => PeerStatus {
+                usable: false,
+                value: 0.9,
+            },
+            Some(1) => PeerStatus {
+                usable: true,
+                value: 0.2,
+            },
+            Some(2) => PeerStatus {
+                usable: true,
+                value: 0.8,
+            },
+            Some(3) => PeerStatus {
+                usable: true,
+                value: 0.2,
+            },
+            _ => PeerStatus {
+                usable: true,
+                value: 0.5,
+            },
         };
         let mut sorted = peers.clone();
         rank(&mut sorted, status);

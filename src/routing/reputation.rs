@@ -43,7 +43,10 @@ const MAX_RECORD_BYTES: usize = 512;
 /// Larger numbers in a stored record mean damage; sums of numbers up to it stay finite.
 const MAX_NUMBER: f64 = 1e30;
 
-const BACKOFF: Backoff = Backoff { base: Duration::from_secs(1), max: MAX_BACKOFF };
+const BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: MAX_BACKOFF,
+};
 
 /// An observed action of a peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -138,17 +141,32 @@ impl Score {
         } else {
             // Without the prior, which no user has observed.
             let good = (self.success * (self.evidence + 2.0 * PRIOR) - PRIOR) / self.evidence;
-            out.push(format!("{:.0} % of its answers are good", good.abs() * 100.0));
+            out.push(format!(
+                "{:.0} % of its answers are good",
+                good.abs() * 100.0
+            ));
         }
         if let (Some(first), Some(rate)) = (self.first_byte_ms, self.bytes_per_second) {
-            out.push(format!("{first:.0} ms to the first byte, {:.1} MB/s", rate / 1e6));
+            out.push(format!(
+                "{first:.0} ms to the first byte, {:.1} MB/s",
+                rate / 1e6
+            ));
         }
         if self.failures_in_a_row > 0 {
-            let wait = self.retry_at_ms.map(|at| format!(", asked again in {}", left(at))).unwrap_or_default();
-            out.push(format!("failures in a row: {}{wait}", self.failures_in_a_row));
+            let wait = self
+                .retry_at_ms
+                .map(|at| format!(", asked again in {}", left(at)))
+                .unwrap_or_default();
+            out.push(format!(
+                "failures in a row: {}{wait}",
+                self.failures_in_a_row
+            ));
         }
         if self.unasked_bytes >= 1.0 {
-            out.push(format!("sent {:.1} MB that were not requested", self.unasked_bytes / 1e6));
+            out.push(format!(
+                "sent {:.1} MB that were not requested",
+                self.unasked_bytes / 1e6
+            ));
         }
         out
     }
@@ -163,7 +181,13 @@ impl Record {
         let past = now_ms.saturating_sub(self.at_ms) as f64;
         if past > 0.0 {
             let keep = 0.5f64.powf(past / HALF_LIFE_MS);
-            for v in [&mut self.good, &mut self.bad, &mut self.samples, &mut self.delivered, &mut self.unasked] {
+            for v in [
+                &mut self.good,
+                &mut self.bad,
+                &mut self.samples,
+                &mut self.delivered,
+                &mut self.unasked,
+            ] {
                 *v *= keep;
             }
             self.at_ms = now_ms;
@@ -215,9 +239,14 @@ impl Record {
         let rate = r.bytes_per_s / (r.bytes_per_s + 4e6);
         let trust = r.samples / (r.samples + 2.0);
         let speed = 0.5 + ((latency + rate) / 2.0 - 0.5) * trust;
-        let honesty = (UNASKED_FREE / 4.0 + r.delivered) / (UNASKED_FREE / 4.0 + r.delivered + r.unasked);
+        let honesty =
+            (UNASKED_FREE / 4.0 + r.delivered) / (UNASKED_FREE / 4.0 + r.delivered + r.unasked);
         let banned = r.banned_until_ms > now_ms;
-        let value = if banned { 0.0 } else { ((0.8 * success + 0.2 * speed) * honesty).clamp(0.0, 1.0) };
+        let value = if banned {
+            0.0
+        } else {
+            ((0.8 * success + 0.2 * speed) * honesty).clamp(0.0, 1.0)
+        };
         Score {
             value,
             success,
@@ -234,14 +263,26 @@ impl Record {
 
     /// The record's evidence, for eviction.
     fn weight(&self, now_ms: u64) -> f64 {
-        let ban = if self.banned_until_ms > now_ms { MAX_EVIDENCE } else { 0.0 };
+        let ban = if self.banned_until_ms > now_ms {
+            MAX_EVIDENCE
+        } else {
+            0.0
+        };
         let past = now_ms.saturating_sub(self.at_ms) as f64;
         (self.good + self.bad) * 0.5f64.powf(past / HALF_LIFE_MS) + ban
     }
 
     fn is_sane(&self) -> bool {
-        let speed = [self.first_byte_ms, self.bytes_per_s, self.samples, self.rate_s];
-        [self.good, self.bad, self.delivered, self.unasked].iter().chain(&speed).all(|v| (0.0..=MAX_NUMBER).contains(v))
+        let speed = [
+            self.first_byte_ms,
+            self.bytes_per_s,
+            self.samples,
+            self.rate_s,
+        ];
+        [self.good, self.bad, self.delivered, self.unasked]
+            .iter()
+            .chain(&speed)
+            .all(|v| (0.0..=MAX_NUMBER).contains(v))
     }
 }
 
@@ -264,7 +305,11 @@ impl ReputationTable {
         record.decay(now_ms);
         record.at_ms = now_ms;
         match observation {
-            Observation::Delivered { bytes, first_byte, whole } => {
+            Observation::Delivered {
+                bytes,
+                first_byte,
+                whole,
+            } => {
                 record.sample(bytes, first_byte, whole);
                 record.succeed(1.0);
             }
@@ -304,7 +349,11 @@ impl ReputationTable {
 
     /// Ends the ban of a peer, whatever its reason. False when there is none.
     pub fn unban(&mut self, peer: &PeerId, now_ms: u64) -> bool {
-        let Some(record) = self.peers.get_mut(peer).filter(|record| record.banned_until_ms > now_ms) else {
+        let Some(record) = self
+            .peers
+            .get_mut(peer)
+            .filter(|record| record.banned_until_ms > now_ms)
+        else {
             return false;
         };
         (record.banned_until_ms, record.blocked, record.unasked) = (0, false, 0.0);
@@ -314,28 +363,45 @@ impl ReputationTable {
 
     /// The peers that the operator has banned, and until when.
     pub fn blocked(&self, now_ms: u64) -> Vec<(PeerId, u64)> {
-        let blocked = self.peers.iter().filter(|(_, record)| record.blocked && record.banned_until_ms > now_ms);
-        blocked.map(|(peer, record)| (*peer, record.banned_until_ms)).collect()
+        let blocked = self
+            .peers
+            .iter()
+            .filter(|(_, record)| record.blocked && record.banned_until_ms > now_ms);
+        blocked
+            .map(|(peer, record)| (*peer, record.banned_until_ms))
+            .collect()
     }
 
     /// The score of `peer` at `now_ms`.
     pub fn score(&self, peer: &PeerId, now_ms: u64) -> Score {
-        self.peers.get(peer).cloned().unwrap_or_default().score(now_ms)
+        self.peers
+            .get(peer)
+            .cloned()
+            .unwrap_or_default()
+            .score(now_ms)
     }
 
     /// Whether requests may go to `peer` now: neither banned nor in backoff.
     pub fn usable(&self, peer: &PeerId, now_ms: u64) -> bool {
-        self.peers.get(peer).is_none_or(|r| r.banned_until_ms <= now_ms && r.retry_at_ms <= now_ms)
+        self.peers
+            .get(peer)
+            .is_none_or(|r| r.banned_until_ms <= now_ms && r.retry_at_ms <= now_ms)
     }
 
     /// Whether `peer` has delivered blocks, as far as that has not decayed.
     pub fn has_delivered(&self, peer: &PeerId, now_ms: u64) -> bool {
-        self.peers.get(peer).is_some_and(|r| r.score(now_ms).delivered_bytes >= 1.0)
+        self.peers
+            .get(peer)
+            .is_some_and(|r| r.score(now_ms).delivered_bytes >= 1.0)
     }
 
     /// Every peer with a record and its score at `now_ms`, best first.
     pub fn scores(&self, now_ms: u64) -> Vec<(PeerId, Score)> {
-        let mut all: Vec<_> = self.peers.iter().map(|(p, r)| (*p, r.score(now_ms))).collect();
+        let mut all: Vec<_> = self
+            .peers
+            .iter()
+            .map(|(p, r)| (*p, r.score(now_ms)))
+            .collect();
         all.sort_by(|a, b| b.1.value.total_cmp(&a.1.value).then_with(|| a.0.cmp(&b.0)));
         all
     }
@@ -343,13 +409,18 @@ impl ReputationTable {
     /// Takes the records that changed since the last call, to be saved: key and value, or `None` for an evicted peer.
     pub fn take_dirty(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let peers = &self.peers;
-        self.dirty.drain().map(|p| (p.to_bytes(), peers.get(&p).map(cbor::to_vec))).collect()
+        self.dirty
+            .drain()
+            .map(|p| (p.to_bytes(), peers.get(&p).map(cbor::to_vec)))
+            .collect()
     }
 
     /// Restores one saved record. False when it is damaged or the table is full, and it is skipped.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let (Ok(peer), Ok(record)) = (PeerId::from_bytes(key), cbor::from_slice::<Record>(value, MAX_RECORD_BYTES))
-        else {
+        let (Ok(peer), Ok(record)) = (
+            PeerId::from_bytes(key),
+            cbor::from_slice::<Record>(value, MAX_RECORD_BYTES),
+        ) else {
             return false;
         };
         if !record.is_sane() || self.peers.len() >= MAX_PEERS {
@@ -360,7 +431,11 @@ impl ReputationTable {
     }
 
     fn forget_some(&mut self, now_ms: u64) {
-        let mut weights: Vec<(f64, PeerId)> = self.peers.iter().map(|(p, r)| (r.weight(now_ms), *p)).collect();
+        let mut weights: Vec<(f64, PeerId)> = self
+            .peers
+            .iter()
+            .map(|(p, r)| (r.weight(now_ms), *p))
+            .collect();
         weights.sort_by(|a, b| a.0.total_cmp(&b.0));
         for (_, peer) in weights.into_iter().take(MAX_PEERS / 16) {
             self.peers.remove(&peer);
@@ -378,11 +453,17 @@ pub(crate) fn fuzz(data: &[u8]) {
     if !all.restore(&peer.to_bytes(), input.0) {
         return;
     }
-    for observation in
-        [Observation::DontHave, Observation::Timeout, Observation::Unasked { bytes: now_ms }, Observation::BadBytes]
-    {
+    for observation in [
+        Observation::DontHave,
+        Observation::Timeout,
+        Observation::Unasked { bytes: now_ms },
+        Observation::BadBytes,
+    ] {
         let score = all.score(&peer, now_ms);
-        assert!((0.0..=1.0).contains(&score.value) && (0.0..=1.0).contains(&score.success), "{score:?}");
+        assert!(
+            (0.0..=1.0).contains(&score.value) && (0.0..=1.0).contains(&score.success),
+            "{score:?}"
+        );
         all.note(peer, observation, now_ms, 0.5);
     }
 }
@@ -419,8 +500,21 @@ mod tests {
     fn the_rate_of_bursts_is_their_bytes_over_their_time() {
         let (peer, mut table) = (PeerId::random(), ReputationTable::new());
         // Ten messages of 100 kB every 100 ms.
-        for took in [100_000, 0, 0, 0, 0, 0, 0, 0, 0, 0].repeat(100).into_iter().map(Duration::from_micros) {
-            table.note(peer, Observation::Delivered { bytes: 100_000, first_byte: took, whole: took }, T0, 0.0);
+        for took in [100_000, 0, 0, 0, 0, 0, 0, 0, 0, 0]
+            .repeat(100)
+            .into_iter()
+            .map(Duration::from_micros)
+        {
+            table.note(
+                peer,
+                Observation::Delivered {
+                    bytes: 100_000,
+                    first_byte: took,
+                    whole: took,
+                },
+                T0,
+                0.0,
+            );
         }
         let rate = table.score(&peer, T0).bytes_per_second.unwrap();
         assert!((9.5e6..10.5e6).contains(&rate), "{rate}");
@@ -444,7 +538,10 @@ mod tests {
     fn backoff_grows_to_its_ceiling_and_a_success_ends_it() {
         let peer = PeerId::random();
         let mut table = ReputationTable::new();
-        for (n, wait) in [1u64, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300].into_iter().enumerate() {
+        for (n, wait) in [1u64, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]
+            .into_iter()
+            .enumerate()
+        {
             table.note(peer, Observation::Timeout, T0, 0.0);
             assert!(!table.usable(&peer, T0 + wait * 1000 - 1), "failure {n}");
             assert!(table.usable(&peer, T0 + wait * 1000), "failure {n}");
@@ -499,13 +596,20 @@ mod tests {
         let (peer, mut table) = (PeerId::random(), ReputationTable::new());
         table.ban(peer, T0 + 1000, T0);
         assert!(!table.usable(&peer, T0 + 999) && table.usable(&peer, T0 + 1000));
-        assert_eq!((table.blocked(T0), table.blocked(T0 + 1000)), (vec![(peer, T0 + 1000)], vec![]));
+        assert_eq!(
+            (table.blocked(T0), table.blocked(T0 + 1000)),
+            (vec![(peer, T0 + 1000)], vec![])
+        );
         let mut restarted = ReputationTable::new();
         for (key, value) in table.take_dirty() {
             assert!(restarted.restore(&key, &value.unwrap()));
         }
         assert!(restarted.score(&peer, T0).reasons(T0)[0].starts_with("banned for 1 s"));
-        assert!(restarted.unban(&peer, T0) && !restarted.unban(&peer, T0) && restarted.usable(&peer, T0));
+        assert!(
+            restarted.unban(&peer, T0)
+                && !restarted.unban(&peer, T0)
+                && restarted.usable(&peer, T0)
+        );
     }
 
     #[test]
@@ -514,7 +618,10 @@ mod tests {
         let peer = PeerId::random();
         assert!(!table.restore(b"junk", &[]));
         assert!(!table.restore(&peer.to_bytes(), b"junk"));
-        let nan = Record { good: f64::NAN, ..Record::default() };
+        let nan = Record {
+            good: f64::NAN,
+            ..Record::default()
+        };
         assert!(!table.restore(&peer.to_bytes(), &cbor::to_vec(&nan)));
         assert_eq!(table.score(&peer, T0).value, NEUTRAL);
     }
@@ -533,10 +640,12 @@ mod tests {
 
     fn any_observation() -> impl Strategy<Value = Observation> {
         prop_oneof![
-            (0u64..1 << 40, 0u64..100_000, 0u64..100_000).prop_map(|(bytes, a, b)| Observation::Delivered {
-                bytes,
-                first_byte: Duration::from_millis(a),
-                whole: Duration::from_millis(a + b),
+            (0u64..1 << 40, 0u64..100_000, 0u64..100_000).prop_map(|(bytes, a, b)| {
+                Observation::Delivered {
+                    bytes,
+                    first_byte: Duration::from_millis(a),
+                    whole: Duration::from_millis(a + b),
+                }
             }),
             Just(Observation::Timeout),
             Just(Observation::HaveWithoutDelivery),
@@ -570,20 +679,33 @@ mod tests {
 
     #[test]
     fn observations_neither_shorten_a_ban_nor_undo_its_end() {
-        let (peer, mut table, until) = (PeerId::random(), ReputationTable::new(), T0 + 365 * 24 * 3_600_000);
+        let (peer, mut table, until) = (
+            PeerId::random(),
+            ReputationTable::new(),
+            T0 + 365 * 24 * 3_600_000,
+        );
         table.ban(peer, until, T0);
         table.note(peer, Observation::Unasked { bytes: 64 << 20 }, T0, 0.0);
         table.note(peer, Observation::BadBytes, T0, 0.0);
         assert_eq!(table.blocked(T0), [(peer, until)]);
         assert!(table.unban(&peer, T0));
         table.note(peer, Observation::Unasked { bytes: 1_000 }, T0, 0.0);
-        assert!(!table.unban(&peer, T0), "one stray block has banned it again");
+        assert!(
+            !table.unban(&peer, T0),
+            "one stray block has banned it again"
+        );
     }
 
     #[test]
     fn a_peer_that_delivered_everything_has_only_good_answers() {
         for (good, bad, percent) in [(2.0, 0.0, 100), (6.0, 2.0, 75), (0.0, 2.0, 0)] {
-            let reasons = Record { good, bad, ..Record::default() }.score(1000).reasons(1000);
+            let reasons = Record {
+                good,
+                bad,
+                ..Record::default()
+            }
+            .score(1000)
+            .reasons(1000);
             assert_eq!(reasons, [format!("{percent} % of its answers are good")]);
         }
     }

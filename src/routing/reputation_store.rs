@@ -57,7 +57,13 @@ impl ReputationStore {
                 _ => break,
             }
         }
-        ReputationStore { inner: Arc::new(Inner { table: Mutex::new(table), soft, saving: Mutex::default() }) }
+        ReputationStore {
+            inner: Arc::new(Inner {
+                table: Mutex::new(table),
+                soft,
+                saving: Mutex::default(),
+            }),
+        }
     }
 
     /// Saves changed records every few seconds and when the tasks are stopped.
@@ -90,7 +96,11 @@ impl ReputationStore {
     }
 
     fn commit(&self) -> Result<(), StoreError> {
-        let _turn = self.inner.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self
+            .inner
+            .saving
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let dirty = self.table().take_dirty();
         if dirty.is_empty() {
             return Ok(());
@@ -111,18 +121,25 @@ impl ReputationStore {
         self.inner.soft.sync()?;
         if self.inner.soft.drops_writes() {
             let reason = "its folder cannot be written; the daemon's log says why".into();
-            return Err(StoreError::Engine { engine: "soft", reason });
+            return Err(StoreError::Engine {
+                engine: "soft",
+                reason,
+            });
         }
         Ok(())
     }
 
     fn table(&self) -> MutexGuard<'_, ReputationTable> {
-        self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner
+            .table
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an observation of a peer.
     pub fn note(&self, peer: PeerId, observation: Observation) {
-        self.table().note(peer, observation, time::unix_ms(), random::fraction());
+        self.table()
+            .note(peer, observation, time::unix_ms(), random::fraction());
     }
 
     /// Bans a peer for the operator.
@@ -163,14 +180,20 @@ impl ReputationStore {
     /// Sorts peers, best first.
     pub fn rank(&self, peers: &mut [PeerId]) {
         let (table, now) = (self.table(), time::unix_ms());
-        rank::rank(peers, |p| PeerStatus { usable: table.usable(p, now), value: table.score(p, now).value });
+        rank::rank(peers, |p| PeerStatus {
+            usable: table.usable(p, now),
+            value: table.score(p, now).value,
+        });
     }
 
     /// Those of `peers` that have delivered blocks, best first.
     pub fn deliverers(&self, peers: impl IntoIterator<Item = PeerId>) -> Vec<PeerId> {
         let mut known: Vec<PeerId> = {
             let (table, now) = (self.table(), time::unix_ms());
-            peers.into_iter().filter(|p| table.has_delivered(p, now)).collect()
+            peers
+                .into_iter()
+                .filter(|p| table.has_delivered(p, now))
+                .collect()
         };
         self.rank(&mut known);
         known

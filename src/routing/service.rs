@@ -101,8 +101,16 @@ impl Routing {
         let events = net.peers().subscribe();
         let announcements = Arc::new(Announcements::default());
         let (addresses, clock) = (net.peers().address_changes(), Default::default());
-        let progress = Progress { soft, shared: announcements.clone(), addresses, clock };
-        tasks.spawn("announce", announcer(net.dht().separate(), events, intake, roots_seen, progress));
+        let progress = Progress {
+            soft,
+            shared: announcements.clone(),
+            addresses,
+            clock,
+        };
+        tasks.spawn(
+            "announce",
+            announcer(net.dht().separate(), events, intake, roots_seen, progress),
+        );
         let inner = Inner {
             dht: net.dht().separate(),
             net,
@@ -116,8 +124,15 @@ impl Routing {
             announcements,
             tasks: tasks.clone(),
         };
-        let routing = Routing { inner: Arc::new(inner) };
-        routing.inner.reputation.blocked().into_iter().for_each(|(peer, _)| routing.block_while_banned(peer));
+        let routing = Routing {
+            inner: Arc::new(inner),
+        };
+        routing
+            .inner
+            .reputation
+            .blocked()
+            .into_iter()
+            .for_each(|(peer, _)| routing.block_while_banned(peer));
         routing
     }
 
@@ -129,7 +144,11 @@ impl Routing {
     }
 
     /// As [`Routing::find`]; the DHT is searched after `gate`, and only if that returns true.
-    pub(crate) fn find_gated(&self, cid: &Cid, gate: BoxFuture<'static, bool>) -> mpsc::Receiver<Candidate> {
+    pub(crate) fn find_gated(
+        &self,
+        cid: &Cid,
+        gate: BoxFuture<'static, bool>,
+    ) -> mpsc::Receiver<Candidate> {
         let (out, candidates) = mpsc::channel(CANDIDATES);
         let (routing, cid) = (self.clone(), *cid);
         self.inner.tasks.spawn("find", async move {
@@ -145,11 +164,22 @@ impl Routing {
     async fn search(&self, cid: Cid, gate: BoxFuture<'static, bool>, out: mpsc::Sender<Candidate>) {
         let inner = &self.inner;
         let mut filter = CandidateFilter::new(inner.net.local_peer());
-        let hinted =
-            self.hints(&cid).into_iter().map(|(peer, addrs)| Candidate { peer, addrs, source: CandidateSource::Hint });
+        let hinted = self.hints(&cid).into_iter().map(|(peer, addrs)| Candidate {
+            peer,
+            addrs,
+            source: CandidateSource::Hint,
+        });
         let connected = inner.net.peers().connected().into_iter().map(|p| p.peer);
-        let proven = inner.reputation.deliverers(connected).into_iter().take(CONNECTED);
-        let proven = proven.map(|peer| Candidate { peer, addrs: Vec::new(), source: CandidateSource::Connected });
+        let proven = inner
+            .reputation
+            .deliverers(connected)
+            .into_iter()
+            .take(CONNECTED);
+        let proven = proven.map(|peer| Candidate {
+            peer,
+            addrs: Vec::new(),
+            source: CandidateSource::Connected,
+        });
         for candidate in hinted.chain(proven) {
             let fitness = inner.reputation.fitness(&candidate.peer);
             if let Some(candidate) = filter.admit(candidate.peer, fitness, candidate)
@@ -161,11 +191,20 @@ impl Routing {
         if !gate.await {
             return;
         }
-        let Ok(_permit) = inner.searches.acquire().await else { return };
-        let mut records = inner.dht.find_providers(&cid.hash().to_bytes(), DHT_PROVIDERS).await;
+        let Ok(_permit) = inner.searches.acquire().await else {
+            return;
+        };
+        let mut records = inner
+            .dht
+            .find_providers(&cid.hash().to_bytes(), DHT_PROVIDERS)
+            .await;
         while let Some(record) = records.recv().await {
             let source = CandidateSource::Dht { from: record.from };
-            let candidate = Candidate { peer: record.peer, addrs: record.addrs, source };
+            let candidate = Candidate {
+                peer: record.peer,
+                addrs: record.addrs,
+                source,
+            };
             let fitness = inner.reputation.fitness(&candidate.peer);
             if let Some(candidate) = filter.admit(candidate.peer, fitness, candidate)
                 && out.send(candidate).await.is_err()
@@ -182,7 +221,9 @@ impl Routing {
 
     /// Lets searches and readers ask a cluster, until the service stops.
     pub(crate) fn set_locator(&self, locator: Arc<dyn Locator>) {
-        self.inner.placements.get_or_init(|| Placements::new(Arc::downgrade(&locator), self.inner.tasks.clone()));
+        self.inner
+            .placements
+            .get_or_init(|| Placements::new(Arc::downgrade(&locator), self.inner.tasks.clone()));
         self.inner.tasks.spawn("locator", async move {
             let _owned = locator;
             std::future::pending::<()>().await;
@@ -191,7 +232,10 @@ impl Routing {
 
     /// `Some` while this node is a member of a cluster.
     pub(crate) fn placements(&self) -> Option<&Placements> {
-        self.inner.placements.get().filter(|placements| placements.is_member())
+        self.inner
+            .placements
+            .get()
+            .filter(|placements| placements.is_member())
     }
 
     /// The members that the cluster names for `cid`. For a part, the providers of its pin follow: no member may have
@@ -202,23 +246,42 @@ impl Routing {
         let mut filter = CandidateFilter::new(self.inner.net.local_peer());
         let mut holders = Vec::new();
         for peer in placement.peers.drain(..) {
-            let candidate = Candidate { peer, addrs: Vec::new(), source: CandidateSource::Hint };
+            let candidate = Candidate {
+                peer,
+                addrs: Vec::new(),
+                source: CandidateSource::Hint,
+            };
             holders.extend(filter.admit(peer, self.inner.reputation.fitness(&peer), candidate));
         }
         holders.extend(filter.rest());
 
-        let sources = placement.pin.map(|pin| ReceiverStream::new(self.find(&pin)));
-        Some(stream::iter(holders).chain(stream::iter(sources).flatten()).boxed())
+        let sources = placement
+            .pin
+            .map(|pin| ReceiverStream::new(self.find(&pin)));
+        Some(
+            stream::iter(holders)
+                .chain(stream::iter(sources).flatten())
+                .boxed(),
+        )
     }
 
     /// Records for an hour that `peer` may provide `cid`.
     pub fn hint(&self, cid: &Cid, peer: PeerId, addrs: Vec<Multiaddr>) {
-        self.inner.hints.lock().unwrap_or_else(PoisonError::into_inner).add(cid, peer, addrs, time::now());
+        self.inner
+            .hints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .add(cid, peer, addrs, time::now());
     }
 
     /// The other peers that were hinted for `cid`, with their addresses.
     pub(crate) fn hints(&self, cid: &Cid) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let mut hints = self.inner.hints.lock().unwrap_or_else(PoisonError::into_inner).get(cid, time::now());
+        let mut hints = self
+            .inner
+            .hints
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(cid, time::now());
         hints.retain(|(peer, _)| *peer != self.inner.net.local_peer());
         hints
     }
@@ -245,7 +308,10 @@ impl Routing {
 
     /// Bans a peer for this long: it may not connect, and gets no requests. Also after a restart.
     pub fn ban(&self, peer: PeerId, duration: Duration) {
-        self.inner.reputation.ban(peer, time::unix_ms().saturating_add(duration.as_millis() as u64));
+        self.inner.reputation.ban(
+            peer,
+            time::unix_ms().saturating_add(duration.as_millis() as u64),
+        );
         self.block_while_banned(peer);
     }
 
@@ -253,8 +319,15 @@ impl Routing {
         self.inner.net.peers().block(peer);
         let (net, reputation) = (self.inner.net.clone(), self.inner.reputation.clone());
         self.inner.tasks.spawn("end of a ban", async move {
-            while let Some((_, until_ms)) = reputation.blocked().into_iter().find(|(other, _)| *other == peer) {
-                tokio::time::sleep(Duration::from_millis(until_ms.saturating_sub(time::unix_ms()))).await;
+            while let Some((_, until_ms)) = reputation
+                .blocked()
+                .into_iter()
+                .find(|(other, _)| *other == peer)
+            {
+                tokio::time::sleep(Duration::from_millis(
+                    until_ms.saturating_sub(time::unix_ms()),
+                ))
+                .await;
             }
             net.peers().unblock(peer);
         });
@@ -264,7 +337,9 @@ impl Routing {
     pub(crate) async fn sync(&self) -> Result<(), crate::store::StoreError> {
         let reputation = self.inner.reputation.clone();
         // When the node stops, it saves them too.
-        spawn_blocking(move || reputation.sync()).await.unwrap_or(Ok(()))
+        spawn_blocking(move || reputation.sync())
+            .await
+            .unwrap_or(Ok(()))
     }
 
     /// Ends the ban of a peer, whatever its reason; false when there is none.
@@ -314,10 +389,19 @@ impl Routing {
 
     /// Announces every block too: those stored, new ones, and all again every twelve hours.
     pub(crate) fn provide_blocks(&self, blocks: Blocks, soft: Arc<dyn Kv>) {
-        let (dht, shared) = (self.inner.net.dht().separate(), self.inner.announcements.clone());
+        let (dht, shared) = (
+            self.inner.net.dht().separate(),
+            self.inner.announcements.clone(),
+        );
         let publish = move |keys| all_blocks::publish(dht.clone(), shared.clone(), keys);
-        let (addresses, shared) = (self.inner.net.peers().address_changes(), self.inner.announcements.clone());
-        self.inner.tasks.spawn("announce blocks", all_blocks::announce(blocks, soft, shared, addresses, publish));
+        let (addresses, shared) = (
+            self.inner.net.peers().address_changes(),
+            self.inner.announcements.clone(),
+        );
+        self.inner.tasks.spawn(
+            "announce blocks",
+            all_blocks::announce(blocks, soft, shared, addresses, publish),
+        );
     }
 }
 

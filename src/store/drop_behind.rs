@@ -37,7 +37,11 @@ impl DropBehind {
             return None;
         }
         let to = end.saturating_sub(LAG_BYTES);
-        let length = self.written.saturating_sub(KEPT_BYTES + LAG_BYTES).min(REPEATS * STEP_BYTES).min(to);
+        let length = self
+            .written
+            .saturating_sub(KEPT_BYTES + LAG_BYTES)
+            .min(REPEATS * STEP_BYTES)
+            .min(to);
         Some((to - length, NonZeroU64::new(length)?))
     }
 }
@@ -54,7 +58,9 @@ mod tests {
         let mut download = DropBehind::default();
         // It begins 10 MiB into the file.
         let ranges = (11..=210).filter_map(|end| download.advance(end * MIB, MIB));
-        let dropped: BTreeSet<_> = ranges.flat_map(|(from, length)| from / MIB..(from + length.get()) / MIB).collect();
+        let dropped: BTreeSet<_> = ranges
+            .flat_map(|(from, length)| from / MIB..(from + length.get()) / MIB)
+            .collect();
         assert_eq!(dropped, (10 + 64..210 - 16).collect());
     }
 }

@@ -78,7 +78,9 @@ pub enum StoreError {
         source: io::Error,
     },
     /// An earlier sync failed, so later writes cannot be guaranteed.
-    #[error("writing has stopped after an earlier failure ({reason}); check the disk, then restart")]
+    #[error(
+        "writing has stopped after an earlier failure ({reason}); check the disk, then restart"
+    )]
     Poisoned {
         /// The earlier failure.
         reason: String,
@@ -106,13 +108,17 @@ pub enum StoreError {
         cid: String,
     },
     /// `pin update`: the old CID is not pinned recursively.
-    #[error("{cid}, the 'from' of the update, was not recursively pinned already; use pin add for the new one")]
+    #[error(
+        "{cid}, the 'from' of the update, was not recursively pinned already; use pin add for the new one"
+    )]
     UpdateFrom {
         /// The content id.
         cid: String,
     },
     /// `pin update`: the new CID is pinned recursively already.
-    #[error("{cid}, the 'to' of the update, was already recursively pinned; remove the old pin by pin rm")]
+    #[error(
+        "{cid}, the 'to' of the update, was already recursively pinned; remove the old pin by pin rm"
+    )]
     UpdateTo {
         /// The content id.
         cid: String,
@@ -133,13 +139,18 @@ pub enum StoreError {
 
 impl StoreError {
     pub(crate) fn tier(kind: Kind, message: impl Into<String>) -> StoreError {
-        StoreError::Tier { kind, message: message.into() }
+        StoreError::Tier {
+            kind,
+            message: message.into(),
+        }
     }
 
     /// Converts an I/O error of the operation `doing`; a full disk has its own variant.
     pub(crate) fn io(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
         move |source| match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::Full { doing, source },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                StoreError::Full { doing, source }
+            }
             _ => StoreError::Io { doing, source },
         }
     }
@@ -147,14 +158,28 @@ impl StoreError {
     /// A copy of the error, for another caller that shared the operation.
     pub(crate) fn duplicate(&self) -> StoreError {
         let copy = |e: &io::Error| {
-            e.raw_os_error().map_or_else(|| io::Error::other(e.to_string()), io::Error::from_raw_os_error)
+            e.raw_os_error().map_or_else(
+                || io::Error::other(e.to_string()),
+                io::Error::from_raw_os_error,
+            )
         };
         match self {
-            StoreError::Full { doing, source } => StoreError::Full { doing, source: copy(source) },
-            StoreError::Io { doing, source } => StoreError::Io { doing, source: copy(source) },
-            StoreError::Invalid { what, reason } => StoreError::Invalid { what: what.clone(), reason: reason.clone() },
+            StoreError::Full { doing, source } => StoreError::Full {
+                doing,
+                source: copy(source),
+            },
+            StoreError::Io { doing, source } => StoreError::Io {
+                doing,
+                source: copy(source),
+            },
+            StoreError::Invalid { what, reason } => StoreError::Invalid {
+                what: what.clone(),
+                reason: reason.clone(),
+            },
             StoreError::Tier { kind, message } => StoreError::tier(*kind, message),
-            other => StoreError::Poisoned { reason: other.to_string() },
+            other => StoreError::Poisoned {
+                reason: other.to_string(),
+            },
         }
     }
 }
@@ -168,13 +193,15 @@ impl From<io::Error> for StoreError {
 impl HasKind for StoreError {
     fn kind(&self) -> Kind {
         match self {
-            StoreError::Locked { .. } | StoreError::PinnedRecursively { .. } | StoreError::UpdateTo { .. } => {
-                Kind::Conflict
-            }
+            StoreError::Locked { .. }
+            | StoreError::PinnedRecursively { .. }
+            | StoreError::UpdateTo { .. } => Kind::Conflict,
             StoreError::UpdateFrom { .. } => Kind::NotFound,
             StoreError::Layout { .. } | StoreError::Invalid { .. } => Kind::Invalid,
             StoreError::Damaged { .. } => Kind::Corrupt,
-            StoreError::Full { .. } | StoreError::Cramped { .. } | StoreError::Limit { .. } => Kind::Busy,
+            StoreError::Full { .. } | StoreError::Cramped { .. } | StoreError::Limit { .. } => {
+                Kind::Busy
+            }
             StoreError::Io { source, .. } => HasKind::kind(source),
             StoreError::Poisoned { .. } | StoreError::Engine { .. } => Kind::Bug,
             StoreError::Tier { kind, .. } => *kind,

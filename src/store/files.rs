@@ -20,7 +20,10 @@ pub(crate) fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)?;
     match dir.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),
         _ => Ok(()),
@@ -36,7 +39,11 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
 pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_extension("tmp");
     let _ = fs::remove_file(&tmp);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tmp)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&tmp)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&tmp, path)?;
@@ -86,7 +93,10 @@ pub(crate) enum SpaceUse {
 /// Fails if writing `more` bytes to `file` would use the reserved space.
 pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::Result<()> {
     let disk = fstatvfs(file)?;
-    let (total, free) = (disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize));
+    let (total, free) = (
+        disk.f_blocks.saturating_mul(disk.f_frsize),
+        disk.f_bavail.saturating_mul(disk.f_frsize),
+    );
     let reserved = match usage {
         SpaceUse::Blocks => reserved(total),
         SpaceUse::Compaction => reserved(total) / 4,
@@ -96,7 +106,11 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
     if total == 0 || free >= more.saturating_add(reserved) {
         return Ok(());
     }
-    let text = format!("{} MiB are free, of which {} MiB are kept for pins and logs", free >> 20, reserved >> 20);
+    let text = format!(
+        "{} MiB are free, of which {} MiB are kept for pins and logs",
+        free >> 20,
+        reserved >> 20
+    );
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
@@ -104,7 +118,9 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
 pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
     let fine = !name.is_empty()
         && name.len() <= 64
-        && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_');
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_');
     if fine {
         return Ok(());
     }
@@ -141,7 +157,10 @@ impl Lock {
                     "" => "unknown".to_owned(),
                     pid => pid.to_owned(),
                 };
-                return Err(StoreError::Locked { dir: dir.into(), pid });
+                return Err(StoreError::Locked {
+                    dir: dir.into(),
+                    pid,
+                });
             }
             Err(e) => return Err(StoreError::io(doing)(e.into())),
         }
@@ -205,7 +224,10 @@ mod tests {
 
     #[test]
     fn blocks_leave_reserved_disk_space_free() {
-        assert_eq!((reserved(1 << 40), reserved(32 << 20), reserved(0)), (64 << 20, 2 << 20, 0));
+        assert_eq!(
+            (reserved(1 << 40), reserved(32 << 20), reserved(0)),
+            (64 << 20, 2 << 20, 0)
+        );
         let file = tempfile::tempfile().unwrap();
         check_free_space(&file, 1, SpaceUse::Blocks).unwrap();
         let full = check_free_space(&file, u64::MAX, SpaceUse::Compaction).unwrap_err();

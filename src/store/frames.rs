@@ -25,15 +25,20 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> Optio
         return None;
     }
     let whole = bytes.get(..HEAD_BYTES + len)?;
-    (salted_crc(&whole[8..], salt) == u32_at(head, 4)).then(|| (u64_at(head, 8), &whole[HEAD_BYTES..]))
+    (salted_crc(&whole[8..], salt) == u32_at(head, 4))
+        .then(|| (u64_at(head, 8), &whole[HEAD_BYTES..]))
 }
 
 /// Whether `bytes` contain a valid frame with a sequence number of at least `number`, at any offset.
 pub(super) fn any_from(number: u64, bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> bool {
     // No magic has a zero byte, but a frame may end with some.
     let (written, mut from) = (without_padding(bytes), 0);
-    while let Some(found) = written.get(from..).and_then(|rest| rest.windows(4).position(|w| w == magic)) {
-        if open(&bytes[from + found..], magic, salt, max).is_some_and(|(found, _)| found >= number) {
+    while let Some(found) = written
+        .get(from..)
+        .and_then(|rest| rest.windows(4).position(|w| w == magic))
+    {
+        if open(&bytes[from + found..], magic, salt, max).is_some_and(|(found, _)| found >= number)
+        {
             return true;
         }
         from += found + 1;
@@ -47,7 +52,10 @@ pub(super) fn without_padding(mut bytes: &[u8]) -> &[u8] {
     while let Some(rest) = bytes.strip_suffix(&ZEROS) {
         bytes = rest;
     }
-    &bytes[..bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)]
+    &bytes[..bytes
+        .iter()
+        .rposition(|&byte| byte != 0)
+        .map_or(0, |last| last + 1)]
 }
 
 #[cfg(test)]
@@ -56,12 +64,20 @@ mod tests {
 
     #[test]
     fn a_frame_that_ends_with_zeros_is_found_before_any_padding() {
-        for (before, body, padding) in [(0, 0, 0), (1, 5_000, 0), (4_095, 1, 4_096), (9_000, 8_192, 10_000)] {
+        for (before, body, padding) in [
+            (0, 0, 0),
+            (1, 5_000, 0),
+            (4_095, 1, 4_096),
+            (9_000, 8_192, 10_000),
+        ] {
             let mut bytes = vec![0; before + HEAD_BYTES + body + padding];
             assert!(without_padding(&bytes).is_empty());
             seal(&mut bytes[before..][..HEAD_BYTES + body], *b"TEST", 7, 1);
             assert!((before + 9..=before + HEAD_BYTES).contains(&without_padding(&bytes).len()));
-            assert_eq!([7, 8].map(|number| any_from(number, &bytes, *b"TEST", 1, body)), [true, false]);
+            assert_eq!(
+                [7, 8].map(|number| any_from(number, &bytes, *b"TEST", 1, body)),
+                [true, false]
+            );
         }
     }
 }

@@ -29,7 +29,9 @@ pub struct Keys {
 impl Keys {
     /// The keys of the repo in `repo`.
     pub fn of(repo: &Path) -> Keys {
-        Keys { dir: repo.join("keys") }
+        Keys {
+            dir: repo.join("keys"),
+        }
     }
 
     /// The keys in the folder `dir`.
@@ -49,7 +51,10 @@ impl Keys {
         for entry in entries {
             let file = entry.map_err(&io)?.file_name();
             // Skips other files, such as an interrupted write.
-            names.extend(file.to_str().and_then(|file| name_of(file.strip_suffix(ENDING)?)));
+            names.extend(
+                file.to_str()
+                    .and_then(|file| name_of(file.strip_suffix(ENDING)?)),
+            );
         }
         names.sort();
         Ok(names)
@@ -57,7 +62,9 @@ impl Keys {
 
     /// A key; `None` if there is none with this name.
     pub fn get(&self, name: &str) -> Result<Option<Keypair>, StoreError> {
-        self.encoded(name)?.map(|bytes| self.decode(name, &bytes)).transpose()
+        self.encoded(name)?
+            .map(|bytes| self.decode(name, &bytes))
+            .transpose()
     }
 
     /// A key in libp2p's protobuf encoding, as it was stored: some types of keys cannot be encoded again.
@@ -67,7 +74,10 @@ impl Keys {
 
     fn decode(&self, name: &str, bytes: &[u8]) -> Result<Keypair, StoreError> {
         Keypair::from_protobuf_encoding(bytes).map_err(|e| StoreError::Damaged {
-            what: self.path(name).map(|path| path.display().to_string()).unwrap_or_default(),
+            what: self
+                .path(name)
+                .map(|path| path.display().to_string())
+                .unwrap_or_default(),
             offset: 0,
             reason: format!("{e}; restore it from a backup"),
         })
@@ -88,27 +98,39 @@ impl Keys {
             }
             return Err(StoreError::Invalid {
                 what: format!("a second key called {name:?}"),
-                reason: format!("{} holds another; move that file away first", path.display()),
+                reason: format!(
+                    "{} holds another; move that file away first",
+                    path.display()
+                ),
             });
         }
-        make_dir(&self.dir).and_then(|()| write_atomic(&path, encoded)).map_err(StoreError::io("writing a key"))?;
+        make_dir(&self.dir)
+            .and_then(|()| write_atomic(&path, encoded))
+            .map_err(StoreError::io("writing a key"))?;
         Ok(true)
     }
 
     /// Renames a key, and replaces one that has the new name; durable on return.
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
         let renamed = fs::rename(self.path(from)?, self.path(to)?);
-        renamed.and_then(|()| sync_dir(&self.dir)).map_err(StoreError::io("renaming a key"))
+        renamed
+            .and_then(|()| sync_dir(&self.dir))
+            .map_err(StoreError::io("renaming a key"))
     }
 
     /// Removes a key; durable on return.
     pub(crate) fn remove(&self, name: &str) -> Result<(), StoreError> {
-        fs::remove_file(self.path(name)?).and_then(|()| sync_dir(&self.dir)).map_err(StoreError::io("removing a key"))
+        fs::remove_file(self.path(name)?)
+            .and_then(|()| sync_dir(&self.dir))
+            .map_err(StoreError::io("removing a key"))
     }
 
     fn path(&self, name: &str) -> Result<PathBuf, StoreError> {
         check_key_name(name)?;
-        Ok(self.dir.join(format!("{}{ENDING}", BASE32_NOPAD.encode(name.as_bytes()).to_lowercase())))
+        Ok(self.dir.join(format!(
+            "{}{ENDING}",
+            BASE32_NOPAD.encode(name.as_bytes()).to_lowercase()
+        )))
     }
 }
 
@@ -116,16 +138,27 @@ impl Keys {
 pub fn check_key_name(name: &str) -> Result<(), StoreError> {
     let reason = match name {
         OWN_KEY => "it always means the node's own key".into(),
-        _ if name.is_empty() || name.len() > MAX_KEY_NAME_BYTES => format!("use 1 to {MAX_KEY_NAME_BYTES} bytes"),
-        _ if name.contains('/') || name.chars().any(char::is_control) => "use no '/' and nothing unprintable".into(),
+        _ if name.is_empty() || name.len() > MAX_KEY_NAME_BYTES => {
+            format!("use 1 to {MAX_KEY_NAME_BYTES} bytes")
+        }
+        _ if name.contains('/') || name.chars().any(char::is_control) => {
+            "use no '/' and nothing unprintable".into()
+        }
         _ => return Ok(()),
     };
-    Err(StoreError::Invalid { what: format!("the key name {name:?}"), reason })
+    Err(StoreError::Invalid {
+        what: format!("the key name {name:?}"),
+        reason,
+    })
 }
 
 fn name_of(encoded: &str) -> Option<String> {
-    let bytes = BASE32_NOPAD.decode(encoded.to_uppercase().as_bytes()).ok()?;
-    String::from_utf8(bytes).ok().filter(|name| check_key_name(name).is_ok())
+    let bytes = BASE32_NOPAD
+        .decode(encoded.to_uppercase().as_bytes())
+        .ok()?;
+    String::from_utf8(bytes)
+        .ok()
+        .filter(|name| check_key_name(name).is_ok())
 }
 
 #[cfg(test)]
@@ -159,7 +192,12 @@ mod tests {
         }
         let whole = keys.path("my site").unwrap();
         fs::write(&whole, b"cut").unwrap();
-        assert!(keys.get("my site").unwrap_err().to_string().contains("restore it"));
+        assert!(
+            keys.get("my site")
+                .unwrap_err()
+                .to_string()
+                .contains("restore it")
+        );
     }
 
     #[test]

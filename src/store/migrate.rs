@@ -69,7 +69,10 @@ pub(super) fn to_newest(dir: &Path) -> Result<(), StoreError> {
 
 fn migrate(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, StoreError> {
     if !dir.join(VERSION_FILE).exists() {
-        return Err(layout(dir, "there is no repo in it; make one with 'ipfs-kit init'".into()));
+        return Err(layout(
+            dir,
+            "there is no repo in it; make one with 'ipfs-kit init'".into(),
+        ));
     }
     super::owner::check_owner(dir)?;
     let _lock = Lock::take(dir)?;
@@ -86,31 +89,50 @@ fn run(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, StoreEr
     }
     let from = version(dir)?;
     if from > newest {
-        let reason = format!("its layout is version {from}, this program knows up to {newest}; use a newer one");
+        let reason = format!(
+            "its layout is version {from}, this program knows up to {newest}; use a newer one"
+        );
         return Err(layout(dir, reason));
     }
     if from > to {
-        let reason = format!("its layout is version {from} and cannot go back to {to}; restore a backup from before");
+        let reason = format!(
+            "its layout is version {from} and cannot go back to {to}; restore a backup from before"
+        );
         return Err(layout(dir, reason));
     }
     let mut done = Vec::new();
     for step in steps.iter().filter(|step| (from..to).contains(&step.from)) {
         (step.run)(dir)?;
         let version = (step.from + 1).to_string();
-        write_atomic(&dir.join(VERSION_FILE), version.as_bytes()).map_err(StoreError::io("migrating the repo"))?;
+        write_atomic(&dir.join(VERSION_FILE), version.as_bytes())
+            .map_err(StoreError::io("migrating the repo"))?;
         done.push(step.about);
     }
-    Ok(Migration { from, to, steps: done })
+    Ok(Migration {
+        from,
+        to,
+        steps: done,
+    })
 }
 
 /// The layout version of `dir`.
 fn version(dir: &Path) -> Result<u32, StoreError> {
-    let bytes = read_small(&dir.join(VERSION_FILE)).map_err(StoreError::io("reading the repo's version"))?;
-    let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default()).trim().to_owned();
-    let text = if text == LAYOUT_WITH_STUBS { LAYOUT } else { &text };
+    let bytes = read_small(&dir.join(VERSION_FILE))
+        .map_err(StoreError::io("reading the repo's version"))?;
+    let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default())
+        .trim()
+        .to_owned();
+    let text = if text == LAYOUT_WITH_STUBS {
+        LAYOUT
+    } else {
+        &text
+    };
     let number = text.parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| {
-        layout(dir, format!("its version {text:?} is no number such as {LAYOUT}; restore it from a backup"))
+        layout(
+            dir,
+            format!("its version {text:?} is no number such as {LAYOUT}; restore it from a backup"),
+        )
     })
 }
 
@@ -129,7 +151,11 @@ mod tests {
     fn line() -> Result<(), StoreError> {
         let left = LINES.get();
         LINES.set(left.saturating_sub(1));
-        if left == 0 { Err(StoreError::Closed) } else { Ok(()) }
+        if left == 0 {
+            Err(StoreError::Closed)
+        } else {
+            Ok(())
+        }
     }
 
     /// A step that moves the file `note` to `notes`, in capitals.
@@ -151,7 +177,9 @@ mod tests {
     fn head(dir: &Path) -> Result<(), StoreError> {
         let io = StoreError::io("migrating notes");
         line()?;
-        let notes = read_small(&dir.join("notes")).map_err(&io)?.unwrap_or_default();
+        let notes = read_small(&dir.join("notes"))
+            .map_err(&io)?
+            .unwrap_or_default();
         if !notes.starts_with(b"3:") {
             line()?;
             write_atomic(&dir.join("notes"), &[b"3:", &notes[..]].concat()).map_err(&io)?;
@@ -166,8 +194,16 @@ mod tests {
     }
 
     const TWO: &[Step] = &[
-        Step { from: 1, about: "notes in capitals", run: capitals },
-        Step { from: 2, about: "notes with a head", run: head },
+        Step {
+            from: 1,
+            about: "notes in capitals",
+            run: capitals,
+        },
+        Step {
+            from: 2,
+            about: "notes with a head",
+            run: head,
+        },
     ];
 
     #[test]
@@ -182,31 +218,75 @@ mod tests {
             LINES.set(u32::MAX);
             let then = migrate(dir.path(), TWO, None).unwrap();
             assert_eq!(then.to, 3);
-            assert_eq!(fs::read(dir.path().join("notes")).unwrap(), b"3:ABC", "{lines}");
+            assert_eq!(
+                fs::read(dir.path().join("notes")).unwrap(),
+                b"3:ABC",
+                "{lines}"
+            );
             assert!(!dir.path().join("note").exists());
-            assert_eq!(migrate(dir.path(), TWO, None).unwrap(), Migration { from: 3, to: 3, steps: Vec::new() });
+            assert_eq!(
+                migrate(dir.path(), TWO, None).unwrap(),
+                Migration {
+                    from: 3,
+                    to: 3,
+                    steps: Vec::new()
+                }
+            );
             // An older program refuses the newer layout and changes nothing.
             let text = Repo::migrate(dir.path(), None).unwrap_err().to_string();
-            assert!(text.contains("version 3") && text.contains("newer"), "{text}");
+            assert!(
+                text.contains("version 3") && text.contains("newer"),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn unsupported_migrations_are_refused() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(migrate(dir.path(), TWO, None).unwrap_err().to_string().contains("init"));
+        assert!(
+            migrate(dir.path(), TWO, None)
+                .unwrap_err()
+                .to_string()
+                .contains("init")
+        );
         Repo::init(dir.path()).unwrap();
         let newest: u32 = LAYOUT.parse().unwrap();
-        let nothing = Migration { from: newest, to: newest, steps: Vec::new() };
+        let nothing = Migration {
+            from: newest,
+            to: newest,
+            steps: Vec::new(),
+        };
         assert_eq!(Repo::migrate(dir.path(), None).unwrap(), nothing);
-        assert!(Repo::migrate(dir.path(), Some(newest + 1)).unwrap_err().to_string().contains("not known"));
+        assert!(
+            Repo::migrate(dir.path(), Some(newest + 1))
+                .unwrap_err()
+                .to_string()
+                .contains("not known")
+        );
         first_layout(dir.path());
-        assert_eq!(migrate(dir.path(), TWO, Some(2)).unwrap().steps, ["notes in capitals"]);
-        assert!(migrate(dir.path(), TWO, Some(1)).unwrap_err().to_string().contains("cannot go back"));
+        assert_eq!(
+            migrate(dir.path(), TWO, Some(2)).unwrap().steps,
+            ["notes in capitals"]
+        );
+        assert!(
+            migrate(dir.path(), TWO, Some(1))
+                .unwrap_err()
+                .to_string()
+                .contains("cannot go back")
+        );
         fs::write(dir.path().join(VERSION_FILE), "one").unwrap();
-        assert!(migrate(dir.path(), TWO, None).unwrap_err().to_string().contains("no number"));
+        assert!(
+            migrate(dir.path(), TWO, None)
+                .unwrap_err()
+                .to_string()
+                .contains("no number")
+        );
         fs::write(dir.path().join(VERSION_FILE), "1").unwrap();
         let _lock = Lock::take(dir.path()).unwrap();
-        assert!(matches!(migrate(dir.path(), TWO, None), Err(StoreError::Locked { .. })));
+        assert!(matches!(
+            migrate(dir.path(), TWO, None),
+            Err(StoreError::Locked { .. })
+        ));
     }
 }

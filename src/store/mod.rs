@@ -25,7 +25,9 @@ mod repo_tests;
 mod verify;
 pub mod wal;
 
-pub use blocks::{BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration, VerifyReport};
+pub use blocks::{
+    BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration, VerifyReport,
+};
 pub use cache::CacheStat;
 pub(crate) use cache::{DiskCache, ReaderId};
 pub(crate) use drop_behind::DropBehind;

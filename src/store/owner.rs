@@ -15,13 +15,16 @@ pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
 /// The user who made the repo. The folder does not tell: root in a container may use a folder of the host's user.
 pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
     let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
-    let is_of_service = |user: &u32| dir == Path::new(SERVICE_REPO) || folder_owner(dir) == Some(*user);
+    let is_of_service =
+        |user: &u32| dir == Path::new(SERVICE_REPO) || folder_owner(dir) == Some(*user);
     owner(&dir.join(KEY_FILE)).or_else(|| owner(Path::new(SERVICE_HOME)).filter(is_of_service))
 }
 
 /// The owner of a folder, or of the one in which it will be made.
 fn folder_owner(dir: &Path) -> Option<u32> {
-    dir.ancestors().find_map(|folder| folder.metadata().ok()).map(|found| found.uid())
+    dir.ancestors()
+        .find_map(|folder| folder.metadata().ok())
+        .map(|found| found.uid())
 }
 
 /// Fails if this process is root's and the repo is another user's.
@@ -32,10 +35,14 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
         && let Some(user) = folder_owner(dir).filter(|user| *user != 0)
     {
         let dir = dir.display();
-        tracing::warn!("root makes this repo in a folder of user {user}, who needs 'chown -R {user} {dir}' to use it");
+        tracing::warn!(
+            "root makes this repo in a folder of user {user}, who needs 'chown -R {user} {dir}' to use it"
+        );
     }
 
-    let Some(owner) = repo_owner(dir).filter(|owner| is_root && *owner != 0) else { return Ok(()) };
+    let Some(owner) = repo_owner(dir).filter(|owner| is_root && *owner != 0) else {
+        return Ok(());
+    };
 
     // Some file systems give root's files to another user: NFS with root_squash, or FAT.
     let probe = tempfile::tempfile_in(dir).and_then(|file| file.metadata());
@@ -47,6 +54,10 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
         true => "sudo -Hu ipfs-kit ipfs-kit".to_owned(),
         false => format!("sudo -u '#{owner}' ipfs-kit --repo {}", dir.display()),
     };
-    let reason = format!("it belongs to user {owner}, who could not open files that root writes there");
-    Err(layout(dir, format!("{reason}. Run this command as that user: {command} …")))
+    let reason =
+        format!("it belongs to user {owner}, who could not open files that root writes there");
+    Err(layout(
+        dir,
+        format!("{reason}. Run this command as that user: {command} …"),
+    ))
 }

@@ -118,11 +118,18 @@ impl Repo {
         let (opened, soft) = thread::scope(|scope| {
             let soft = scope.spawn(soft);
             let open = || -> Result<(RedbKv, Blocks), StoreError> {
-                let state = RedbKv::journaled(&dir.join(STATE_FILE), options.kv_cache_bytes, hold())?;
+                let state =
+                    RedbKv::journaled(&dir.join(STATE_FILE), options.kv_cache_bytes, hold())?;
                 let cache = options.block_cache_bytes.unwrap_or(BLOCK_CACHE_BYTES);
-                Ok((state, Blocks::open(&dir.join("blocks"), options.segment_bytes, cache, hold())?))
+                Ok((
+                    state,
+                    Blocks::open(&dir.join("blocks"), options.segment_bytes, cache, hold())?,
+                ))
             };
-            (open(), soft.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            (
+                open(),
+                soft.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            )
         });
         let (state, blocks) = opened?;
         let (state, soft): (Arc<dyn Kv>, Arc<dyn Kv>) = (Arc::new(state), Arc::new(soft));
@@ -139,24 +146,40 @@ impl Repo {
             kvs: Mutex::default(),
             lock,
         };
-        Ok(Repo { inner: Arc::new(inner) })
+        Ok(Repo {
+            inner: Arc::new(inner),
+        })
     }
 
     /// Creates a repo in `dir`; leaves an existing one unchanged, even while a daemon uses it.
     pub fn init(dir: &Path) -> Result<InitReport, StoreError> {
-        if read_small(&dir.join(VERSION_FILE)).map_err(StoreError::io("reading the repo's version"))?.is_some() {
+        if read_small(&dir.join(VERSION_FILE))
+            .map_err(StoreError::io("reading the repo's version"))?
+            .is_some()
+        {
             check_version(dir)?;
-            let peer_id = read_key(dir)?.ok_or_else(|| no_key(dir))?.public().to_peer_id();
-            return Ok(InitReport { peer_id, created: false });
+            let peer_id = read_key(dir)?
+                .ok_or_else(|| no_key(dir))?
+                .public()
+                .to_peer_id();
+            return Ok(InitReport {
+                peer_id,
+                created: false,
+            });
         }
         let (_lock, keypair, _, created) = prepare(dir)?;
-        Ok(InitReport { peer_id: keypair.public().to_peer_id(), created })
+        Ok(InitReport {
+            peer_id: keypair.public().to_peer_id(),
+            created,
+        })
     }
 
     /// Creates a repo in `dir` with the identity `key`; leaves an existing one unchanged, whatever its identity.
     pub fn init_as(dir: &Path, key: &Keypair) -> Result<InitReport, StoreError> {
         let io = StoreError::io("making the repo");
-        if read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none() && !dir.join("datastore_spec").exists() {
+        if read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none()
+            && !dir.join("datastore_spec").exists()
+        {
             check_owner(dir)?;
             make_dir(dir).map_err(&io)?;
             let _lock = Lock::take(dir)?;
@@ -211,10 +234,17 @@ impl Repo {
 
     /// The MFS root; `None` before MFS is first used. Everything below it is protected like a pinned DAG.
     pub fn files_root(&self) -> Result<Option<Cid>, StoreError> {
-        let Some(bytes) = self.inner.state.get(ROOTS, FILES_KEY)? else { return Ok(None) };
-        let damaged =
-            |reason: String| StoreError::Damaged { what: "the root of the files tree".into(), offset: 0, reason };
-        cid::decode(&bytes).map(Some).map_err(|e| damaged(e.to_string()))
+        let Some(bytes) = self.inner.state.get(ROOTS, FILES_KEY)? else {
+            return Ok(None);
+        };
+        let damaged = |reason: String| StoreError::Damaged {
+            what: "the root of the files tree".into(),
+            offset: 0,
+            reason,
+        };
+        cid::decode(&bytes)
+            .map(Some)
+            .map_err(|e| damaged(e.to_string()))
     }
 
     /// Sets the MFS root; durable on return. Everything below it must be durable already.
@@ -239,10 +269,14 @@ impl Repo {
         let mut bytes = 0;
         let mut measure = || -> io::Result<()> {
             while let Some(folder) = folders.pop() {
-                let Some(entries) = if_exists(fs::read_dir(folder))? else { continue };
+                let Some(entries) = if_exists(fs::read_dir(folder))? else {
+                    continue;
+                };
                 for entry in entries {
                     let entry = entry?;
-                    let Some(found) = if_exists(entry.metadata())? else { continue };
+                    let Some(found) = if_exists(entry.metadata())? else {
+                        continue;
+                    };
                     match found.is_dir() {
                         true => folders.push(entry.path()),
                         false => bytes += found.len(),
@@ -265,23 +299,37 @@ impl Repo {
     /// Opens the write-ahead log `raft/NAME`; an error if it is open already.
     pub fn open_wal(&self, name: &str) -> Result<(Wal, Recovered), StoreError> {
         check_name(name)?;
-        let mut wals = self.inner.wals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wals = self
+            .inner
+            .wals
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if wals.get(name).is_some_and(WeakWal::is_open) {
             return Err(already_open(name));
         }
         let dir = self.inner.dir.join("raft");
         make_dir(&dir).map_err(StoreError::io("opening the log"))?;
         let lock = Some(Arc::clone(&self.inner.lock));
-        let (wal, recovered) = Wal::open(&dir.join(name), self.inner.options.wal_segment_bytes, lock)?;
+        let (wal, recovered) =
+            Wal::open(&dir.join(name), self.inner.options.wal_segment_bytes, lock)?;
         wals.insert(name.into(), wal.downgrade());
         Ok((wal, recovered))
     }
 
     /// Whether the write-ahead log `raft/NAME` or the redb file `NAME.redb` is open.
     pub(crate) fn is_raft_open(&self, name: &str) -> bool {
-        let wals = self.inner.wals.lock().unwrap_or_else(PoisonError::into_inner);
-        let kvs = self.inner.kvs.lock().unwrap_or_else(PoisonError::into_inner);
-        wals.get(name).is_some_and(WeakWal::is_open) || kvs.get(name).is_some_and(|kv| kv.strong_count() > 0)
+        let wals = self
+            .inner
+            .wals
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let kvs = self
+            .inner
+            .kvs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        wals.get(name).is_some_and(WeakWal::is_open)
+            || kvs.get(name).is_some_and(|kv| kv.strong_count() > 0)
     }
 
     /// Deletes the redb file `NAME.redb` and the folder `raft` with the log `NAME`; an error while one of them is open.
@@ -291,12 +339,19 @@ impl Repo {
             return Err(already_open(name));
         }
         let removed = |result: io::Result<()>| match result {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StoreError::io("removing the log")(e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                Err(StoreError::io("removing the log")(e))
+            }
             _ => Ok(()),
         };
-        let (log, gone) = (self.inner.dir.join("raft"), self.inner.dir.join("raft.gone"));
+        let (log, gone) = (
+            self.inner.dir.join("raft"),
+            self.inner.dir.join("raft.gone"),
+        );
         removed(fs::remove_dir_all(&gone))?;
-        removed(fs::remove_file(self.inner.dir.join(format!("{name}.journal"))))?;
+        removed(fs::remove_file(
+            self.inner.dir.join(format!("{name}.journal")),
+        ))?;
         removed(fs::remove_file(self.inner.dir.join(format!("{name}.redb"))))?;
         // In one step: a folder with some of its files would pass for a damaged log.
         removed(fs::rename(&log, &gone))?;
@@ -320,13 +375,20 @@ impl Repo {
         if name == "repo" {
             return Ok(Arc::clone(&self.inner.state));
         }
-        let mut kvs = self.inner.kvs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kvs = self
+            .inner
+            .kvs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(kv) = kvs.get(name).and_then(Weak::upgrade) {
             return Ok(kv);
         }
         let path = self.inner.dir.join(format!("{name}.redb"));
         let lock = Some(Arc::clone(&self.inner.lock));
-        let kv: Arc<dyn Kv> = Arc::new(WriteBehind::new(RedbKv::open(&path, cache_bytes, lock)?, buffer_bytes));
+        let kv: Arc<dyn Kv> = Arc::new(WriteBehind::new(
+            RedbKv::open(&path, cache_bytes, lock)?,
+            buffer_bytes,
+        ));
         kvs.insert(name.into(), Arc::downgrade(&kv));
         Ok(kv)
     }
@@ -337,7 +399,11 @@ impl Repo {
             tracing::warn!(error = %e, "the block store could not be flushed");
         }
         let kvs: Vec<Arc<dyn Kv>> = {
-            let opened = self.inner.kvs.lock().unwrap_or_else(PoisonError::into_inner);
+            let opened = self
+                .inner
+                .kvs
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             opened.values().filter_map(Weak::upgrade).collect()
         };
         let (state, soft) = (Arc::clone(&self.inner.state), Arc::clone(&self.inner.soft));
@@ -357,7 +423,10 @@ impl Repo {
 fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
     let io = StoreError::io("making the repo");
     if dir.join("datastore_spec").exists() {
-        return Err(layout(dir, "it is a Kubo repo; choose another folder with --repo".into()));
+        return Err(layout(
+            dir,
+            "it is a Kubo repo; choose another folder with --repo".into(),
+        ));
     }
     check_owner(dir)?;
     make_dir(dir).map_err(&io)?;
@@ -412,21 +481,27 @@ fn check_state(dir: &Path) -> Result<(), StoreError> {
 
 /// Fails if the folder has no supported layout version.
 pub(super) fn check_version(dir: &Path) -> Result<(), StoreError> {
-    let bytes = read_small(&dir.join(VERSION_FILE)).map_err(StoreError::io("reading the repo's version"))?;
-    let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default()).trim().to_owned();
+    let bytes = read_small(&dir.join(VERSION_FILE))
+        .map_err(StoreError::io("reading the repo's version"))?;
+    let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default())
+        .trim()
+        .to_owned();
     if text == LAYOUT_WITH_STUBS
         || matches!((text.parse::<u32>(), LAYOUT.parse::<u32>()), (Ok(found), Ok(known)) if (1..=known).contains(&found))
     {
         return Ok(());
     }
-    let reason =
-        format!("its layout is version {text:?}, this program knows 1 to {LAYOUT}; use the program that made it");
+    let reason = format!(
+        "its layout is version {text:?}, this program knows 1 to {LAYOUT}; use the program that made it"
+    );
     Err(layout(dir, reason))
 }
 
 pub(super) fn read_key(dir: &Path) -> Result<Option<Keypair>, StoreError> {
     let path = dir.join(KEY_FILE);
-    let Some(bytes) = read_small(&path).map_err(StoreError::io("reading the identity key"))? else { return Ok(None) };
+    let Some(bytes) = read_small(&path).map_err(StoreError::io("reading the identity key"))? else {
+        return Ok(None);
+    };
     let key = Keypair::from_protobuf_encoding(&bytes).map_err(|e| StoreError::Damaged {
         what: path.display().to_string(),
         offset: 0,
@@ -447,7 +522,9 @@ pub(crate) fn own_key_if_any(dir: &Path) -> Result<Option<Keypair>, StoreError> 
 
 /// Writes the identity key; durable on return.
 pub(crate) fn write_own_key(dir: &Path, key: &Keypair) -> Result<(), StoreError> {
-    let bytes = key.to_protobuf_encoding().map_err(|e| layout(dir, e.to_string()))?;
+    let bytes = key
+        .to_protobuf_encoding()
+        .map_err(|e| layout(dir, e.to_string()))?;
     write_atomic(&dir.join(KEY_FILE), &bytes).map_err(StoreError::io("writing the identity key"))
 }
 
@@ -464,13 +541,24 @@ fn if_exists<T>(found: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 pub(super) fn layout(dir: &Path, reason: String) -> StoreError {
-    StoreError::Layout { dir: dir.into(), reason }
+    StoreError::Layout {
+        dir: dir.into(),
+        reason,
+    }
 }
 
 fn no_key(dir: &Path) -> StoreError {
-    layout(dir, format!("the file {KEY_FILE} is missing; restore it from a backup, or move the folder away"))
+    layout(
+        dir,
+        format!(
+            "the file {KEY_FILE} is missing; restore it from a backup, or move the folder away"
+        ),
+    )
 }
 
 fn already_open(name: &str) -> StoreError {
-    StoreError::Invalid { what: format!("opening {name:?} again"), reason: "it is open already".into() }
+    StoreError::Invalid {
+        what: format!("opening {name:?} again"),
+        reason: "it is open already".into(),
+    }
 }

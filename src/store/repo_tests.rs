@@ -13,7 +13,10 @@ use super::{
 use crate::base::{Block, Cid, Codec, Hash};
 
 fn open(dir: &Path) -> Result<Repo, StoreError> {
-    let small = StoreOptions { wal_segment_bytes: 1 << 16, ..StoreOptions::default() };
+    let small = StoreOptions {
+        wal_segment_bytes: 1 << 16,
+        ..StoreOptions::default()
+    };
     Repo::open(dir, small)
 }
 
@@ -25,7 +28,14 @@ async fn a_repo_is_created_once_and_opened_by_one_process() {
     assert!(made.created);
     let again = Repo::init(&dir).unwrap();
     assert_eq!((again.created, again.peer_id), (false, made.peer_id));
-    assert_eq!(fs::metadata(dir.join(KEY_FILE)).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(
+        fs::metadata(dir.join(KEY_FILE))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777,
+        0o600
+    );
     let repo = open(&dir).unwrap();
     assert_eq!(repo.peer_id(), made.peer_id);
     assert!(!Repo::init(&dir).unwrap().created);
@@ -47,7 +57,9 @@ async fn the_mfs_root_is_durable() {
     let repo = open(root.path()).unwrap();
     assert_eq!(repo.files_root().unwrap(), None);
     for content in ["one", "two"] {
-        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, content).unwrap().cid();
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, content)
+            .unwrap()
+            .cid();
         repo.set_files_root(cid).await.unwrap();
         assert_eq!(repo.files_root().unwrap(), Some(cid));
     }
@@ -62,7 +74,10 @@ fn halves(whole: &[u8]) -> Vec<Option<Vec<u8>>> {
     cuts.dedup();
     let cut = cuts.into_iter().map(|len| Some(whole[..len].to_vec()));
     // The length is durable, but not the data.
-    std::iter::once(None).chain(cut).chain([Some(vec![0; whole.len()])]).collect()
+    std::iter::once(None)
+        .chain(cut)
+        .chain([Some(vec![0; whole.len()])])
+        .collect()
 }
 
 #[test]
@@ -79,7 +94,11 @@ fn an_interrupted_init_is_completed_by_the_next_one() {
             }
             let at = dir.path().join(order[done]);
             // The lock file's content does not matter, and it has no temporary name.
-            let at = if done == 0 { at } else { at.with_extension("tmp") };
+            let at = if done == 0 {
+                at
+            } else {
+                at.with_extension("tmp")
+            };
             if let Some(half) = &half {
                 fs::write(at, half).unwrap();
             }
@@ -90,9 +109,17 @@ fn an_interrupted_init_is_completed_by_the_next_one() {
                 assert_eq!(report.peer_id, made.peer_id, "{what}");
             }
             if done > 2 {
-                assert_eq!(fs::read(dir.path().join(ID_FILE)).unwrap(), bytes(ID_FILE), "{what}");
+                assert_eq!(
+                    fs::read(dir.path().join(ID_FILE)).unwrap(),
+                    bytes(ID_FILE),
+                    "{what}"
+                );
             }
-            assert_eq!(open(dir.path()).unwrap().peer_id(), report.peer_id, "{what}");
+            assert_eq!(
+                open(dir.path()).unwrap().peer_id(),
+                report.peer_id,
+                "{what}"
+            );
             assert!(!Repo::init(dir.path()).unwrap().created, "{what}");
         }
     }
@@ -160,7 +187,10 @@ fn folders_with_an_unknown_layout_are_refused() {
     assert!(matches!(open(dir.path()), Err(StoreError::Layout { .. })));
     let kubo = tempfile::tempdir().unwrap();
     fs::write(kubo.path().join("datastore_spec"), "{}").unwrap();
-    assert!(matches!(Repo::init(kubo.path()), Err(StoreError::Layout { .. })));
+    assert!(matches!(
+        Repo::init(kubo.path()),
+        Err(StoreError::Layout { .. })
+    ));
 }
 
 #[tokio::test]
@@ -177,7 +207,13 @@ async fn logs_and_files_are_opened_once() {
     let mut batch = Batch::new();
     batch.put("t", b"k".to_vec(), b"v".to_vec());
     kv.commit(batch, Durability::Lazy).unwrap();
-    assert!(repo.open_kv("cluster").unwrap().get("t", b"k").unwrap().is_some());
+    assert!(
+        repo.open_kv("cluster")
+            .unwrap()
+            .get("t", b"k")
+            .unwrap()
+            .is_some()
+    );
     assert!(repo.state().get("t", b"k").unwrap().is_none());
 }
 
@@ -189,9 +225,18 @@ fn used(dir: &Path) -> Cid {
     // Dropping the runtime ends the thread that wrote the pin, which would keep the folder locked.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        repo.blocks().put(vec![NewBlock { block, links: Vec::new() }]).await.unwrap();
+        repo.blocks()
+            .put(vec![NewBlock {
+                block,
+                links: Vec::new(),
+            }])
+            .await
+            .unwrap();
         repo.blocks().sync().await.unwrap();
-        repo.pins().add(&cid, PinKind::Recursive, None).await.unwrap();
+        repo.pins()
+            .add(&cid, PinKind::Recursive, None)
+            .await
+            .unwrap();
     });
     cid
 }
@@ -209,8 +254,14 @@ fn a_repo_without_its_pins_is_refused_until_they_are_restored() {
     drop(repo);
     let whole = fs::read(at("repo.redb")).unwrap();
     let refused = |what: &str| {
-        let text = open(dir.path()).err().unwrap_or_else(|| panic!("{what}: it was opened")).to_string();
-        assert!(text.contains("repo.redb") && text.contains("backup"), "{what}: {text}");
+        let text = open(dir.path())
+            .err()
+            .unwrap_or_else(|| panic!("{what}: it was opened"))
+            .to_string();
+        assert!(
+            text.contains("repo.redb") && text.contains("backup"),
+            "{what}: {text}"
+        );
     };
     fs::remove_file(at("repo.redb")).unwrap();
     refused("missing");
@@ -225,7 +276,14 @@ fn a_repo_without_its_pins_is_refused_until_they_are_restored() {
     fs::rename(at("away"), at("repo.journal")).unwrap();
     // The refused openings changed nothing.
     fs::write(at("repo.redb"), whole).unwrap();
-    assert!(open(dir.path()).unwrap().pins().get(&cid).unwrap().is_some());
+    assert!(
+        open(dir.path())
+            .unwrap()
+            .pins()
+            .get(&cid)
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[test]
@@ -253,7 +311,10 @@ fn a_redb_file_without_a_mark_for_its_journal_is_refused() {
     drop(super::kv::RedbKv::open(&other.path().join("repo.redb"), 1 << 20, None).unwrap());
     fs::copy(other.path().join("repo.redb"), dir.path().join("repo.redb")).unwrap();
     let text = open(dir.path()).err().unwrap().to_string();
-    assert!(text.contains("repo.journal") && text.contains("one backup"), "{text}");
+    assert!(
+        text.contains("repo.journal") && text.contains("one backup"),
+        "{text}"
+    );
     assert_eq!(fs::read(dir.path().join("repo.journal")).unwrap(), journal);
     fs::write(dir.path().join("repo.journal"), vec![0; journal.len()]).unwrap();
     open(dir.path()).unwrap();

@@ -27,7 +27,13 @@ pub struct Fault {
 impl Fault {
     /// A fault that affects a whole file.
     pub fn of(file: impl Into<String>, reason: impl ToString) -> Self {
-        Fault { file: file.into(), offset: None, cid: None, reason: reason.to_string(), mended: false }
+        Fault {
+            file: file.into(),
+            offset: None,
+            cid: None,
+            reason: reason.to_string(),
+            mended: false,
+        }
     }
 }
 
@@ -81,22 +87,33 @@ impl Repo {
 }
 
 fn check_id(repo: &Repo) -> Result<(), StoreError> {
-    let text = read_small(&repo.dir().join(ID_FILE)).map_err(StoreError::io("reading the storage id"))?;
+    let text =
+        read_small(&repo.dir().join(ID_FILE)).map_err(StoreError::io("reading the storage id"))?;
     match text.as_deref().and_then(decode_id) {
         Some(id) if id == repo.storage_id() => Ok(()),
-        _ => Err(other(ID_FILE, "it has changed since the repo was opened; restore it from a backup")),
+        _ => Err(other(
+            ID_FILE,
+            "it has changed since the repo was opened; restore it from a backup",
+        )),
     }
 }
 
 fn check_key(repo: &Repo) -> Result<(), StoreError> {
     match read_key(repo.dir())? {
         Some(key) if key.public() == repo.keypair().public() => Ok(()),
-        _ => Err(other(KEY_FILE, "it is not the key the repo was opened with; restore it from a backup")),
+        _ => Err(other(
+            KEY_FILE,
+            "it is not the key the repo was opened with; restore it from a backup",
+        )),
     }
 }
 
 fn other(what: &str, reason: &str) -> StoreError {
-    StoreError::Damaged { what: what.into(), offset: 0, reason: reason.into() }
+    StoreError::Damaged {
+        what: what.into(),
+        offset: 0,
+        reason: reason.into(),
+    }
 }
 
 /// Names in a folder that end with `ending`, without it; none if the folder is missing.
@@ -108,7 +125,9 @@ pub(super) fn names(dir: &Path, ending: &str) -> Result<Vec<String>, StoreError>
     };
     let mut out = Vec::new();
     for entry in entries {
-        let name = entry.map_err(StoreError::io("listing the repo"))?.file_name();
+        let name = entry
+            .map_err(StoreError::io("listing the repo"))?
+            .file_name();
         if let Some(name) = name.to_str().and_then(|name| name.strip_suffix(ending)) {
             out.push(name.to_owned());
         }
@@ -120,10 +139,23 @@ pub(super) fn names(dir: &Path, ending: &str) -> Result<Vec<String>, StoreError>
 /// Converts an error about `file` to a fault; [`StoreError::Damaged`] may name a more precise file and offset.
 fn fault(repo: &Path, file: &str, error: &StoreError) -> Fault {
     match error {
-        StoreError::Damaged { what, offset, reason } => {
-            let named = Path::new(what).strip_prefix(repo).ok().and_then(Path::to_str);
+        StoreError::Damaged {
+            what,
+            offset,
+            reason,
+        } => {
+            let named = Path::new(what)
+                .strip_prefix(repo)
+                .ok()
+                .and_then(Path::to_str);
             let file = named.unwrap_or(file).to_owned();
-            Fault { file, offset: Some(*offset), cid: None, reason: reason.clone(), mended: false }
+            Fault {
+                file,
+                offset: Some(*offset),
+                cid: None,
+                reason: reason.clone(),
+                mended: false,
+            }
         }
         other => Fault::of(file, other),
     }

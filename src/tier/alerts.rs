@@ -33,20 +33,29 @@ impl Tiers {
             let tier = bucket.spec.name.clone();
             alerts.extend(bucket.failure().or_else(|| {
                 let message = self.check_owner(&bucket).err()?.to_string();
-                Some(TierAlert { name: DENIED.into(), tier: tier.clone(), message })
+                Some(TierAlert {
+                    name: DENIED.into(),
+                    tier: tier.clone(),
+                    message,
+                })
             }));
             let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == tier);
             let damaged: Vec<_> = broken.iter().filter(|(id, _)| is_here(**id)).collect();
             let count = damaged.iter().map(|(_, count)| **count).sum();
-            if let Some(DamagedPack { object, reason, .. }) =
-                damaged.first().and_then(|(id, _)| self.describe_damage(**id, count))
+            if let Some(DamagedPack { object, reason, .. }) = damaged
+                .first()
+                .and_then(|(id, _)| self.describe_damage(**id, count))
             {
                 let message = format!(
                     "the tier {tier} has lost {count} block(s) in {} pack(s), such as {object} ({reason}): 'ipfs-kit tier \
                      check' names the pins; {REPAIR}. If no pin needs them, run 'ipfs-kit repo gc'",
                     damaged.len()
                 );
-                alerts.push(TierAlert { name: DAMAGED.into(), tier, message });
+                alerts.push(TierAlert {
+                    name: DAMAGED.into(),
+                    tier,
+                    message,
+                });
             }
         }
         alerts

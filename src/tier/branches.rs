@@ -24,12 +24,20 @@ pub(super) type BranchObjects = BTreeMap<String, Option<(u64, Option<String>)>>;
 
 impl Tiers {
     /// Uploads the objects for these blocks, unless they are there. Returns the names of those that are no longer needed.
-    pub(super) async fn upload_branches(&self, bucket: &Bucket, mut cids: Vec<Cid>) -> Result<Vec<String>> {
+    pub(super) async fn upload_branches(
+        &self,
+        bucket: &Bucket,
+        mut cids: Vec<Cid>,
+    ) -> Result<Vec<String>> {
         cids.sort_unstable_by(|one, other| one.hash().cmp(other.hash()));
         let mut wanted = self.cut_into_objects(&cids).await?;
 
         let mut objects = self.catalog.branch_objects(bucket)?;
-        let unneeded = objects.keys().filter(|name| !wanted.contains_key(*name)).cloned().collect();
+        let unneeded = objects
+            .keys()
+            .filter(|name| !wanted.contains_key(*name))
+            .cloned()
+            .collect();
         wanted.retain(|name, _| !matches!(objects.get(name), Some(Some(_))));
         if wanted.is_empty() {
             return Ok(unneeded);
@@ -67,7 +75,10 @@ impl Tiers {
         let mut bytes = 0;
         for (at, cid) in sorted.iter().enumerate() {
             bytes += u64::from(self.blocks().size(cid).await?.unwrap_or(0));
-            if cid.hash().digest().last() == Some(&0) || bytes >= MAX_OBJECT_BYTES || at + 1 == sorted.len() {
+            if cid.hash().digest().last() == Some(&0)
+                || bytes >= MAX_OBJECT_BYTES
+                || at + 1 == sorted.len()
+            {
                 let cids = &sorted[start..=at];
                 objects.insert(format::links_name(cids), cids);
                 start = at + 1;
@@ -97,16 +108,25 @@ impl Tiers {
     }
 
     /// Returns the objects that are lost or damaged. They are uploaded again with the next list of pins.
-    pub(super) async fn check_branches(&self, bucket: &Bucket, listing: &Listing, reads: bool) -> Result<Vec<String>> {
+    pub(super) async fn check_branches(
+        &self,
+        bucket: &Bucket,
+        listing: &Listing,
+        reads: bool,
+    ) -> Result<Vec<String>> {
         let mut objects = self.catalog.branch_objects(bucket)?;
         let mut damaged = Vec::new();
         for (name, written) in &objects {
-            let Some((bytes, etag)) = written else { continue };
+            let Some((bytes, etag)) = written else {
+                continue;
+            };
             let is_as_written = |found: &ObjectInfo| found.bytes == *bytes && found.etag == *etag;
 
             // The listing may be older than the object.
             let is_there = listing.get(name).is_some_and(is_as_written)
-                || unless_damaged(bucket.peek(name).await)?.as_ref().is_some_and(is_as_written);
+                || unless_damaged(bucket.peek(name).await)?
+                    .as_ref()
+                    .is_some_and(is_as_written);
             if !is_there || (reads && !is_intact(bucket, name).await?) {
                 damaged.push(name.clone());
             }
@@ -121,6 +141,10 @@ impl Tiers {
 }
 
 async fn is_intact(bucket: &Bucket, name: &str) -> Result<bool> {
-    let Some(car) = unless_damaged(bucket.get(&bucket.folder, name, None).await)? else { return Ok(false) };
-    spawn_blocking(move || format::read_car(car).1).await.map_err(|_| StoreError::Closed)
+    let Some(car) = unless_damaged(bucket.get(&bucket.folder, name, None).await)? else {
+        return Ok(false);
+    };
+    spawn_blocking(move || format::read_car(car).1)
+        .await
+        .map_err(|_| StoreError::Closed)
 }

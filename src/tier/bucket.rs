@@ -13,8 +13,8 @@ use futures::TryStreamExt;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
 
 use super::{
-    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, format::PROBE, lock, objects::ObjectInfo,
-    options::is_word, provider::Clients, transport::MAX_BODY_BYTES,
+    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, format::PROBE, lock,
+    objects::ObjectInfo, options::is_word, provider::Clients, transport::MAX_BODY_BYTES,
 };
 use crate::{base::Kind, store::StoreError};
 
@@ -45,32 +45,66 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// Sends no request.
-    pub fn new(spec: TierSpec, folder: String, options: &TierOptions, requests: Arc<AtomicU64>) -> Result<Bucket> {
+    pub fn new(
+        spec: TierSpec,
+        folder: String,
+        options: &TierOptions,
+        requests: Arc<AtomicU64>,
+    ) -> Result<Bucket> {
         let (_, prefix) = spec.parse()?;
-        let Clients { store, pack_store, versioned } = Clients::new(&spec, options, requests)?;
+        let Clients {
+            store,
+            pack_store,
+            versioned,
+        } = Clients::new(&spec, options, requests)?;
         let versioning_logged = Once::new();
-        Ok(Bucket { spec, folder, prefix, store, pack_store, versioned, versioning_logged, failures: Mutex::default() })
+        Ok(Bucket {
+            spec,
+            folder,
+            prefix,
+            store,
+            pack_store,
+            versioned,
+            versioning_logged,
+            failures: Mutex::default(),
+        })
     }
 
     /// The description, with versioning that a deletion has shown since `tier add`.
     pub fn current_spec(&self) -> TierSpec {
-        TierSpec { versioned: self.versioned.load(Ordering::Relaxed), ..self.spec.clone() }
+        TierSpec {
+            versioned: self.versioned.load(Ordering::Relaxed),
+            ..self.spec.clone()
+        }
     }
 
     /// Logs once that deletions free no space, if that is so. Commands print a warning of their own.
     pub fn log_if_versioned(&self) {
         if let Some(warning) = self.current_spec().versioning_warning() {
-            self.versioning_logged.call_once(|| tracing::info!("{warning}"));
+            self.versioning_logged
+                .call_once(|| tracing::info!("{warning}"));
         }
     }
 
     /// Only packs get the storage class: cold classes bill a minimum size and age.
     fn store_for(&self, name: &str) -> &AmazonS3 {
-        if name.ends_with(".car") { &self.pack_store } else { &self.store }
+        if name.ends_with(".car") {
+            &self.pack_store
+        } else {
+            &self.store
+        }
     }
 
     pub fn path(&self, names: &[&str]) -> Path {
-        self.prefix.parts().chain(names.iter().flat_map(|name| name.split('/')).map(Into::into)).collect()
+        self.prefix
+            .parts()
+            .chain(
+                names
+                    .iter()
+                    .flat_map(|name| name.split('/'))
+                    .map(Into::into),
+            )
+            .collect()
     }
 
     /// The URL of this node's folder.
@@ -84,40 +118,70 @@ impl Bucket {
 
     /// Stores an object. The signature covers its SHA-256, which the server checks.
     pub async fn put(&self, name: &str, data: Bytes) -> Result<()> {
-        let pieces = data.chunks(PIECE_BYTES).map(|piece| data.slice_ref(piece)).collect();
-        self.judge(Access::Write, self.store_for(name).put(&self.path(&[&self.folder, name]), pieces).await).map(drop)
+        let pieces = data
+            .chunks(PIECE_BYTES)
+            .map(|piece| data.slice_ref(piece))
+            .collect();
+        self.judge(
+            Access::Write,
+            self.store_for(name)
+                .put(&self.path(&[&self.folder, name]), pieces)
+                .await,
+        )
+        .map(drop)
     }
 
     /// Copies an object of `folder` on the server.
     pub async fn copy(&self, folder: &str, from: &str, to: &str) -> Result<()> {
-        let copied = self.store_for(to).copy(&self.path(&[folder, from]), &self.path(&[&self.folder, to])).await;
+        let copied = self
+            .store_for(to)
+            .copy(&self.path(&[folder, from]), &self.path(&[&self.folder, to]))
+            .await;
         self.judge(Access::Write, copied)
     }
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, name: &str) -> Result<()> {
-        match self.judge(Access::Delete, self.store.delete(&self.path(&[&self.folder, name])).await) {
-            Err(StoreError::Tier { kind: Kind::Corrupt, .. }) => Ok(()),
+        match self.judge(
+            Access::Delete,
+            self.store.delete(&self.path(&[&self.folder, name])).await,
+        ) {
+            Err(StoreError::Tier {
+                kind: Kind::Corrupt,
+                ..
+            }) => Ok(()),
             deleted => deleted,
         }
     }
 
     /// Checks that the server has an object of this size.
     pub async fn confirm(&self, name: &str, bytes: u64) -> Result<ObjectInfo> {
-        let found = self.judge(Access::Read, self.store.head(&self.path(&[&self.folder, name])).await)?;
+        let found = self.judge(
+            Access::Read,
+            self.store.head(&self.path(&[&self.folder, name])).await,
+        )?;
         match found.size {
             size if size == bytes => Ok(ObjectInfo::from(&found)),
-            size => {
-                Err(StoreError::tier(Kind::Corrupt, format!("{}/{name} has {size} of its {bytes} bytes", self.url())))
-            }
+            size => Err(StoreError::tier(
+                Kind::Corrupt,
+                format!("{}/{name} has {size} of its {bytes} bytes", self.url()),
+            )),
         }
     }
 
     /// An object, or as much of a range as it has.
     pub async fn get(&self, folder: &str, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let reading = async {
-            let found = self.store.get_opts(&self.path(&[folder, name]), GetOptions::new().with_range(range)).await?;
-            let mut data = Vec::with_capacity(MAX_BODY_BYTES.min((found.range.end - found.range.start) as usize));
+            let found = self
+                .store
+                .get_opts(
+                    &self.path(&[folder, name]),
+                    GetOptions::new().with_range(range),
+                )
+                .await?;
+            let mut data = Vec::with_capacity(
+                MAX_BODY_BYTES.min((found.range.end - found.range.start) as usize),
+            );
             let mut pieces = found.into_stream();
             while let Some(piece) = pieces.try_next().await? {
                 data.extend_from_slice(&piece);
@@ -129,9 +193,15 @@ impl Bucket {
 
     /// The folders below the prefix.
     pub async fn folders(&self) -> Result<Vec<String>> {
-        let listed = self.judge(Access::Read, self.store.list_with_delimiter(Some(&self.prefix)).await)?;
+        let listed = self.judge(
+            Access::Read,
+            self.store.list_with_delimiter(Some(&self.prefix)).await,
+        )?;
         let names = listed.common_prefixes.iter().filter_map(Path::filename);
-        Ok(names.filter(|name| is_word(name)).map(str::to_owned).collect())
+        Ok(names
+            .filter(|name| is_word(name))
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Writes, reads and deletes an object.

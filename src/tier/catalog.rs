@@ -9,8 +9,8 @@ use std::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Result, TierSpec, branches::BranchObjects, bucket::Bucket, damage::Damage, format::IndexPlace, lock,
-    ownership::Ownership,
+    Result, TierSpec, branches::BranchObjects, bucket::Bucket, damage::Damage, format::IndexPlace,
+    lock, ownership::Ownership,
 };
 use crate::{
     base::{Kind, cbor, spawn_blocking},
@@ -59,10 +59,17 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub fn load(state: Arc<dyn Kv>, connect: &dyn Fn(TierSpec, String) -> Result<Bucket>) -> Result<Catalog> {
-        let tiers: Vec<(TierSpec, String)> = state.get(TIERS, ALL)?.map_or(Ok(Vec::new()), |row| decode(&row))?;
-        let buckets =
-            tiers.into_iter().map(|(spec, folder)| connect(spec, folder).map(Arc::new)).collect::<Result<_>>()?;
+    pub fn load(
+        state: Arc<dyn Kv>,
+        connect: &dyn Fn(TierSpec, String) -> Result<Bucket>,
+    ) -> Result<Catalog> {
+        let tiers: Vec<(TierSpec, String)> = state
+            .get(TIERS, ALL)?
+            .map_or(Ok(Vec::new()), |row| decode(&row))?;
+        let buckets = tiers
+            .into_iter()
+            .map(|(spec, folder)| connect(spec, folder).map(Arc::new))
+            .collect::<Result<_>>()?;
         Ok(Catalog {
             buckets: Mutex::new(buckets),
             packs: Mutex::new(rows_by_pack(&*state, PACKS)?),
@@ -78,20 +85,29 @@ impl Catalog {
 
     /// The tier of this name; without one, the tier that was added last.
     pub fn bucket(&self, name: Option<&str>) -> Result<Arc<Bucket>> {
-        let found =
-            lock(&self.buckets).iter().rfind(|bucket| name.is_none_or(|name| name == bucket.spec.name)).cloned();
+        let found = lock(&self.buckets)
+            .iter()
+            .rfind(|bucket| name.is_none_or(|name| name == bucket.spec.name))
+            .cloned();
         found.ok_or_else(|| match name {
-            Some(name) => {
-                StoreError::tier(Kind::NotFound, format!("there is no tier {name:?}; see 'ipfs-kit tier ls'"))
-            }
-            None => StoreError::tier(Kind::NotFound, "this node has no tier; see 'ipfs-kit tier add --help'"),
+            Some(name) => StoreError::tier(
+                Kind::NotFound,
+                format!("there is no tier {name:?}; see 'ipfs-kit tier ls'"),
+            ),
+            None => StoreError::tier(
+                Kind::NotFound,
+                "this node has no tier; see 'ipfs-kit tier add --help'",
+            ),
         })
     }
 
     /// Adds a tier, or replaces the one of its name.
     pub async fn put_bucket(&self, bucket: Arc<Bucket>) -> Result<()> {
         let mut buckets = self.buckets();
-        match buckets.iter_mut().find(|known| known.spec.name == bucket.spec.name) {
+        match buckets
+            .iter_mut()
+            .find(|known| known.spec.name == bucket.spec.name)
+        {
             Some(known) => *known = bucket,
             None => buckets.push(bucket),
         }
@@ -99,14 +115,20 @@ impl Catalog {
     }
 
     pub async fn set_buckets(&self, buckets: Vec<Arc<Bucket>>) -> Result<()> {
-        let row = cbor::to_vec(&Vec::from_iter(buckets.iter().map(|bucket| (&bucket.spec, &bucket.folder))));
+        let row = cbor::to_vec(&Vec::from_iter(
+            buckets.iter().map(|bucket| (&bucket.spec, &bucket.folder)),
+        ));
         self.commit(TIERS, ALL, Some(row)).await?;
         *lock(&self.buckets) = buckets;
         Ok(())
     }
 
     pub fn packs(&self, wanted: &dyn Fn(&Pack) -> bool) -> Vec<(u64, Pack)> {
-        lock(&self.packs).iter().filter(|(_, pack)| wanted(pack)).map(|(id, pack)| (*id, pack.clone())).collect()
+        lock(&self.packs)
+            .iter()
+            .filter(|(_, pack)| wanted(pack))
+            .map(|(id, pack)| (*id, pack.clone()))
+            .collect()
     }
 
     pub fn complete_packs(&self, bucket: &Bucket) -> Vec<(u64, Pack)> {
@@ -115,8 +137,12 @@ impl Catalog {
 
     /// Whether the folder has packs, or copies of blocks with links.
     pub fn has_content(&self, bucket: &Bucket) -> bool {
-        lock(&self.packs).values().any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
-            || self.branch_objects(bucket).is_ok_and(|objects| !objects.is_empty())
+        lock(&self.packs)
+            .values()
+            .any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
+            || self
+                .branch_objects(bucket)
+                .is_ok_and(|objects| !objects.is_empty())
     }
 
     pub fn pack(&self, id: u64) -> Option<Pack> {
@@ -166,7 +192,9 @@ impl Catalog {
 
     pub async fn remove_damage(&self, packs: &HashSet<u64>) -> Result<()> {
         let mut batch = Batch::new();
-        packs.iter().for_each(|id| batch.delete(DAMAGE, cbor::to_vec(id)));
+        packs
+            .iter()
+            .for_each(|id| batch.delete(DAMAGE, cbor::to_vec(id)));
         self.commit_batch(batch).await?;
 
         lock(&self.damage).retain(|id, _| !packs.contains(id));
@@ -174,19 +202,33 @@ impl Catalog {
     }
 
     pub fn branch_objects(&self, bucket: &Bucket) -> Result<BranchObjects> {
-        self.state.get(BRANCHES, bucket.folder.as_bytes())?.map_or(Ok(BranchObjects::new()), |row| decode(&row))
+        self.state
+            .get(BRANCHES, bucket.folder.as_bytes())?
+            .map_or(Ok(BranchObjects::new()), |row| decode(&row))
     }
 
     pub async fn set_branch_objects(&self, bucket: &Bucket, objects: &BranchObjects) -> Result<()> {
-        self.commit(BRANCHES, bucket.folder.as_bytes(), Some(cbor::to_vec(objects))).await
+        self.commit(
+            BRANCHES,
+            bucket.folder.as_bytes(),
+            Some(cbor::to_vec(objects)),
+        )
+        .await
     }
 
     pub fn ownership(&self, bucket: &Bucket) -> Result<Ownership> {
-        self.state.get(GENERATIONS, bucket.folder.as_bytes())?.map_or(Ok(Ownership::default()), |row| decode(&row))
+        self.state
+            .get(GENERATIONS, bucket.folder.as_bytes())?
+            .map_or(Ok(Ownership::default()), |row| decode(&row))
     }
 
     pub async fn set_ownership(&self, bucket: &Bucket, ownership: &Ownership) -> Result<()> {
-        self.commit(GENERATIONS, bucket.folder.as_bytes(), Some(cbor::to_vec(ownership))).await
+        self.commit(
+            GENERATIONS,
+            bucket.folder.as_bytes(),
+            Some(cbor::to_vec(ownership)),
+        )
+        .await
     }
 
     pub fn owner(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>> {
@@ -194,7 +236,8 @@ impl Catalog {
     }
 
     pub async fn set_owner(&self, bucket: &Bucket, owner: Vec<u8>) -> Result<()> {
-        self.commit(OWNERS, bucket.folder.as_bytes(), Some(owner)).await
+        self.commit(OWNERS, bucket.folder.as_bytes(), Some(owner))
+            .await
     }
 
     pub fn saved_pins(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>> {
@@ -202,7 +245,8 @@ impl Catalog {
     }
 
     pub async fn set_saved_pins(&self, bucket: &Bucket, digest: Option<Vec<u8>>) -> Result<()> {
-        self.commit(SAVED_PINS, bucket.folder.as_bytes(), digest).await
+        self.commit(SAVED_PINS, bucket.folder.as_bytes(), digest)
+            .await
     }
 
     async fn commit(&self, table: &str, key: &[u8], value: Option<Vec<u8>>) -> Result<()> {
@@ -221,18 +265,23 @@ impl Catalog {
             let _guard = guard;
             state.commit(batch, Durability::Immediate)
         };
-        spawn_blocking(commit).await.map_err(|_| StoreError::Closed)?
+        spawn_blocking(commit)
+            .await
+            .map_err(|_| StoreError::Closed)?
     }
 }
 
 fn rows_by_pack<T: DeserializeOwned>(state: &dyn Kv, table: &str) -> Result<BTreeMap<u64, T>> {
     let rows = state.scan(table, Unbounded, Unbounded, usize::MAX)?;
-    rows.iter().map(|(id, row)| Ok((decode(id)?, decode(row)?))).collect()
+    rows.iter()
+        .map(|(id, row)| Ok((decode(id)?, decode(row)?)))
+        .collect()
 }
 
 fn batch_of<T: Serialize>(table: &str, rows: &[(u64, T)]) -> Batch {
     let mut batch = Batch::new();
-    rows.iter().for_each(|(id, row)| batch.put(table, cbor::to_vec(id), cbor::to_vec(row)));
+    rows.iter()
+        .for_each(|(id, row)| batch.put(table, cbor::to_vec(id), cbor::to_vec(row)));
     batch
 }
 

@@ -65,7 +65,12 @@ impl Tiers {
     pub async fn check(&self, depth: Depth) -> Checked {
         let mut done = Checked::default();
         for bucket in self.catalog.buckets() {
-            let mut check = Check { tiers: self, bucket: &bucket, depth, done: &mut done };
+            let mut check = Check {
+                tiers: self,
+                bucket: &bucket,
+                depth,
+                done: &mut done,
+            };
             if let Err(error) = Box::pin(check.run()).await {
                 done.failures.push(error);
             }
@@ -73,7 +78,9 @@ impl Tiers {
 
         match Box::pin(self.blocks().repair_from_cache()).await {
             Ok(0) => {}
-            Ok(blocks) => done.repaired.push(format!("{blocks} lost block(s) were taken from the disk cache")),
+            Ok(blocks) => done.repaired.push(format!(
+                "{blocks} lost block(s) were taken from the disk cache"
+            )),
             Err(error) => done.obstacles.push(error),
         }
         done
@@ -81,7 +88,11 @@ impl Tiers {
 
     /// The damaged packs that have blocks. Sends no request.
     pub fn damaged(&self) -> Vec<DamagedPack> {
-        self.blocks().broken_packs().into_iter().filter_map(|(id, blocks)| self.describe_damage(id, blocks)).collect()
+        self.blocks()
+            .broken_packs()
+            .into_iter()
+            .filter_map(|(id, blocks)| self.describe_damage(id, blocks))
+            .collect()
     }
 
     pub(super) fn describe_damage(&self, id: u64, blocks: u64) -> Option<DamagedPack> {
@@ -90,7 +101,10 @@ impl Tiers {
             tier: bucket.spec.name.clone(),
             object: format!("{}/{}", bucket.url(), car_name(id)),
             blocks,
-            reason: self.catalog.damage(id).map_or_else(|| "a read has failed".into(), |damage| damage.reason),
+            reason: self
+                .catalog
+                .damage(id)
+                .map_or_else(|| "a read has failed".into(), |damage| damage.reason),
         })
     }
 }
@@ -157,8 +171,16 @@ impl Check<'_> {
         let mut found = Vec::new();
         for (id, pack) in packs {
             // A marked pack without broken stubs is marked again: it may have got its stubs after its damage.
-            let damage = self.tiers.catalog.damage(*id).or_else(|| pack.damage_in(listing.get(&car_name(*id))));
-            found.extend(damage.filter(|_| !broken.contains_key(id)).map(|damage| (*id, damage)));
+            let damage = self
+                .tiers
+                .catalog
+                .damage(*id)
+                .or_else(|| pack.damage_in(listing.get(&car_name(*id))));
+            found.extend(
+                damage
+                    .filter(|_| !broken.contains_key(id))
+                    .map(|damage| (*id, damage)),
+            );
         }
         self.tiers.record_damage(found).await
     }
@@ -166,14 +188,24 @@ impl Check<'_> {
     /// A listing does not show that an object is frozen. Lifecycle rules go by age, so this asks from the oldest pack on
     /// until one can be read.
     async fn find_frozen(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
-        let mut unmarked: Vec<u64> = packs.keys().copied().filter(|id| !self.is_marked(*id)).collect();
-        unmarked.sort_by_cached_key(|id| listing.get(&car_name(*id)).map(|found| (is_small(found), found.modified_ms)));
+        let mut unmarked: Vec<u64> = packs
+            .keys()
+            .copied()
+            .filter(|id| !self.is_marked(*id))
+            .collect();
+        unmarked.sort_by_cached_key(|id| {
+            listing
+                .get(&car_name(*id))
+                .map(|found| (is_small(found), found.modified_ms))
+        });
 
         let mut frozen = Vec::new();
         let mut result = Ok(());
         for id in unmarked {
             match self.bucket.peek(&car_name(id)).await {
-                Err(error) if error.kind() == Kind::Corrupt => frozen.push((id, Damage::of_object(error))),
+                Err(error) if error.kind() == Kind::Corrupt => {
+                    frozen.push((id, Damage::of_object(error)))
+                }
                 last => {
                     result = last.map(drop);
                     break;
@@ -188,9 +220,19 @@ impl Check<'_> {
     async fn learn_etags(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let _work = self.lock_work().await?;
         let learn = |id: &u64| {
-            let pack = self.tiers.catalog.pack(*id).filter(|pack| pack.etag.is_none() && !self.is_marked(*id))?;
+            let pack = self
+                .tiers
+                .catalog
+                .pack(*id)
+                .filter(|pack| pack.etag.is_none() && !self.is_marked(*id))?;
             let etag = listing.get(&car_name(*id))?.etag.clone()?;
-            Some((*id, Pack { etag: Some(etag), ..pack }))
+            Some((
+                *id,
+                Pack {
+                    etag: Some(etag),
+                    ..pack
+                },
+            ))
         };
         let learned = packs.keys().filter_map(learn).collect();
         self.tiers.catalog.set_packs(learned).await
@@ -203,29 +245,46 @@ impl Check<'_> {
         let stored = tiers.read_owner(bucket).await?.generation;
         let mut repaired = Vec::new();
         let mut repair = tiers.check_owner(bucket);
-        if repair.is_ok() && stored.unwrap_or_default().number < tiers.catalog.ownership(bucket)?.generation.number {
+        if repair.is_ok()
+            && stored.unwrap_or_default().number
+                < tiers.catalog.ownership(bucket)?.generation.number
+        {
             repair = tiers.advance(bucket).await;
-            repaired
-                .extend(repair.is_ok().then(|| format!("{} was lost or old, and was written again", self.url(OWNER))));
+            repaired.extend(
+                repair
+                    .is_ok()
+                    .then(|| format!("{} was lost or old, and was written again", self.url(OWNER))),
+            );
         }
 
         if repair.is_ok()
             && let Some(saved) = tiers.catalog.saved_pins(bucket)?
         {
-            let is_long = listing.get(PINS).is_some_and(|list| list.bytes > MAX_COMPARED_BYTES);
+            let is_long = listing
+                .get(PINS)
+                .is_some_and(|list| list.bytes > MAX_COMPARED_BYTES);
             let range = (is_long && self.read_percent() == 0.0).then_some(0..saved.len() as u64);
-            let list = unless_damaged(bucket.get(&bucket.folder, PINS, range.clone()).await)?.unwrap_or_default();
+            let list = unless_damaged(bucket.get(&bucket.folder, PINS, range.clone()).await)?
+                .unwrap_or_default();
             if !list.starts_with(&saved) || (range.is_none() && !format::is_sealed(&list)) {
                 tiers.catalog.set_saved_pins(bucket, None).await?;
-                repaired.push(format!("{} was lost, old or damaged, and is written again", self.url(PINS)));
+                repaired.push(format!(
+                    "{} was lost, old or damaged, and is written again",
+                    self.url(PINS)
+                ));
             }
         }
 
         if repair.is_ok() {
-            let lost = tiers.check_branches(bucket, listing, self.read_percent() > 0.0).await?;
-            repaired.extend(
-                lost.iter().map(|name| format!("{} was lost or damaged, and is written again", self.url(name))),
-            );
+            let lost = tiers
+                .check_branches(bucket, listing, self.read_percent() > 0.0)
+                .await?;
+            repaired.extend(lost.iter().map(|name| {
+                format!(
+                    "{} was lost or damaged, and is written again",
+                    self.url(name)
+                )
+            }));
         }
 
         drop(work);
@@ -236,14 +295,22 @@ impl Check<'_> {
 
     /// Asks for the packs that are damaged or have another ETag. Those that are back count again; returns the others
     /// that can be read.
-    async fn review_suspects(&mut self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<HashSet<u64>> {
+    async fn review_suspects(
+        &mut self,
+        packs: &BTreeMap<u64, Pack>,
+        listing: &Listing,
+    ) -> Result<HashSet<u64>> {
         let broken = self.tiers.blocks().broken_packs();
         let is_routine = self.depth == Depth::Routine;
         let mut suspects = Vec::new();
         for (id, pack) in packs {
-            let Some(listed) = listing.get(&car_name(*id)) else { continue };
+            let Some(listed) = listing.get(&car_name(*id)) else {
+                continue;
+            };
             let was_read = is_routine && lock(&self.tiers.read_in_vain).get(id) == Some(listed);
-            if (broken.contains_key(id) && !was_read) || (pack.is_overwritten(listed) && !self.is_marked(*id)) {
+            if (broken.contains_key(id) && !was_read)
+                || (pack.is_overwritten(listed) && !self.is_marked(*id))
+            {
                 suspects.push((*id, pack));
             }
         }
@@ -254,8 +321,9 @@ impl Check<'_> {
         let mut failures = 0;
         for (id, pack) in suspects {
             let found = unless_damaged(self.bucket.peek(&car_name(id)).await)?;
-            let is_as_written =
-                |found: &ObjectInfo| found.bytes == pack.bytes && found.etag.is_some() && found.etag == pack.etag;
+            let is_as_written = |found: &ObjectInfo| {
+                found.bytes == pack.bytes && found.etag.is_some() && found.etag == pack.etag
+            };
 
             match (found, self.tiers.catalog.damage(id)) {
                 (None, Some(_)) => failures += 1,
@@ -276,13 +344,19 @@ impl Check<'_> {
 
     async fn accept(&mut self, returned: HashSet<u64>) -> Result<()> {
         for id in &returned {
-            self.done.repaired.push(format!("{} is intact again", self.url(&car_name(*id))));
+            self.done
+                .repaired
+                .push(format!("{} is intact again", self.url(&car_name(*id))));
         }
         self.tiers.clear_damage(returned).await
     }
 
     fn sample(&self, packs: &BTreeMap<u64, Pack>) -> Vec<u64> {
-        let mut unmarked: Vec<u64> = packs.keys().copied().filter(|id| !self.is_marked(*id)).collect();
+        let mut unmarked: Vec<u64> = packs
+            .keys()
+            .copied()
+            .filter(|id| !self.is_marked(*id))
+            .collect();
         unmarked.sort_by_cached_key(|_| random::u64());
         unmarked.truncate((unmarked.len() as f64 * self.read_percent() / 100.0).ceil() as usize);
         unmarked
@@ -298,7 +372,8 @@ impl Check<'_> {
             for (id, stubs) in batch {
                 unread.remove(&id);
                 if !stubs.is_empty() {
-                    self.read_pack(id, stubs, listing.get(&car_name(id))).await?;
+                    self.read_pack(id, stubs, listing.get(&car_name(id)))
+                        .await?;
                 }
             }
         }
@@ -306,15 +381,30 @@ impl Check<'_> {
     }
 
     /// Hashes the blocks that have stubs. If the pack is damaged, the intact ones move to a new pack.
-    async fn read_pack(&mut self, id: u64, stubs: Vec<Stub>, listed: Option<&ObjectInfo>) -> Result<()> {
-        let Some(pack) = self.tiers.catalog.pack(id) else { return Ok(()) };
+    async fn read_pack(
+        &mut self,
+        id: u64,
+        stubs: Vec<Stub>,
+        listed: Option<&ObjectInfo>,
+    ) -> Result<()> {
+        let Some(pack) = self.tiers.catalog.pack(id) else {
+            return Ok(());
+        };
         let reading = async {
             let found = self.bucket.peek(&car_name(id)).await?;
-            Result::<_>::Ok((found, self.bucket.get(&self.bucket.folder, &car_name(id), Some(0..pack.bytes)).await?))
+            Result::<_>::Ok((
+                found,
+                self.bucket
+                    .get(&self.bucket.folder, &car_name(id), Some(0..pack.bytes))
+                    .await?,
+            ))
         };
         let (found, car) = match reading.await {
             Err(error) if error.kind() == Kind::Corrupt => {
-                return self.tiers.record_damage(vec![(id, Damage::of_object(error))]).await;
+                return self
+                    .tiers
+                    .record_damage(vec![(id, Damage::of_object(error))])
+                    .await;
             }
             read => read?,
         };
@@ -327,15 +417,23 @@ impl Check<'_> {
             let refreshed = self.refresh(id, found, car).await;
             self.note_repair(refreshed);
             let was_damaged = self.is_marked(id) || self.tiers.blocks().is_broken(&intact[0]);
-            return self.accept(HashSet::from_iter(was_damaged.then_some(id))).await;
+            return self
+                .accept(HashSet::from_iter(was_damaged.then_some(id)))
+                .await;
         }
         drop(car);
 
-        let reason = pack.damage_in(Some(&found)).map_or("the object has wrong bytes".into(), |damage| damage.reason);
-        self.tiers.record_damage(vec![(id, Damage::of_data(reason))]).await?;
+        let reason = pack
+            .damage_in(Some(&found))
+            .map_or("the object has wrong bytes".into(), |damage| damage.reason);
+        self.tiers
+            .record_damage(vec![(id, Damage::of_data(reason))])
+            .await?;
 
         let salvaged = self.salvage(id, &intact).await;
-        if let Some(listed) = listed.filter(|_| salvaged.is_ok() || self.tiers.check_owner(self.bucket).is_err()) {
+        if let Some(listed) =
+            listed.filter(|_| salvaged.is_ok() || self.tiers.check_owner(self.bucket).is_err())
+        {
             lock(&self.tiers.read_in_vain).insert(id, listed.clone());
         }
         self.note_repair(salvaged);
@@ -353,10 +451,21 @@ impl Check<'_> {
     async fn refresh(&self, id: u64, found: ObjectInfo, car: Bytes) -> Result<Option<String>> {
         let Check { tiers, bucket, .. } = *self;
         let _work = self.lock_work().await?;
-        let Some(pack) = tiers.catalog.pack(id).filter(|pack| pack.is_complete) else { return Ok(None) };
+        let Some(pack) = tiers.catalog.pack(id).filter(|pack| pack.is_complete) else {
+            return Ok(None);
+        };
         let name = pack.index.name(id);
         if pack.etag != found.etag {
-            tiers.catalog.set_packs(vec![(id, Pack { etag: found.etag, ..pack })]).await?;
+            tiers
+                .catalog
+                .set_packs(vec![(
+                    id,
+                    Pack {
+                        etag: found.etag,
+                        ..pack
+                    },
+                )])
+                .await?;
         }
 
         let stored = unless_damaged(bucket.get(&bucket.folder, &name, None).await)?;
@@ -364,11 +473,18 @@ impl Check<'_> {
             return Ok(None);
         }
 
-        let rebuilt = spawn_blocking(move || format::rebuild_index(car)).await.map_err(|_| StoreError::Closed)?;
-        let Some(index) = rebuilt else { return Ok(None) };
+        let rebuilt = spawn_blocking(move || format::rebuild_index(car))
+            .await
+            .map_err(|_| StoreError::Closed)?;
+        let Some(index) = rebuilt else {
+            return Ok(None);
+        };
         tiers.advance(bucket).await?;
         bucket.put(&name, index).await?;
-        Ok(Some(format!("{} was lost or damaged, and was written again", self.url(&name))))
+        Ok(Some(format!(
+            "{} was lost or damaged, and was written again",
+            self.url(&name)
+        )))
     }
 
     async fn salvage(&self, id: u64, mut intact: &[Cid]) -> Result<Option<String>> {
@@ -377,8 +493,12 @@ impl Check<'_> {
         while !intact.is_empty() {
             moved += self.tiers.pack(self.bucket, &mut intact, true).await?.len();
         }
-        Ok((moved > 0)
-            .then(|| format!("{moved} intact block(s) of {} were moved to a new pack", self.url(&car_name(id)))))
+        Ok((moved > 0).then(|| {
+            format!(
+                "{moved} intact block(s) of {} were moved to a new pack",
+                self.url(&car_name(id))
+            )
+        }))
     }
 
     /// Deletes the damaged packs whose blocks are all stored elsewhere or removed.
@@ -392,7 +512,10 @@ impl Check<'_> {
         }
 
         let _work = self.lock_work().await?;
-        self.tiers.delete_unused(self.bucket, Some(&replaced)).await.map(drop)
+        self.tiers
+            .delete_unused(self.bucket, Some(&replaced))
+            .await
+            .map(drop)
     }
 }
 
@@ -402,7 +525,14 @@ fn is_small(object: &ObjectInfo) -> bool {
 }
 
 async fn intact_of(stubs: Vec<Stub>, car: Bytes) -> Result<Vec<Cid>> {
-    let is_intact = move |stub: &Stub| format::block_at(&car, stub.cid, stub.at.offset, stub.size).is_some();
-    let hashing = spawn_blocking(move || stubs.into_iter().filter(is_intact).map(|stub| stub.cid).collect());
+    let is_intact =
+        move |stub: &Stub| format::block_at(&car, stub.cid, stub.at.offset, stub.size).is_some();
+    let hashing = spawn_blocking(move || {
+        stubs
+            .into_iter()
+            .filter(is_intact)
+            .map(|stub| stub.cid)
+            .collect()
+    });
     hashing.await.map_err(|_| StoreError::Closed)
 }

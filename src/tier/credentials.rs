@@ -29,7 +29,10 @@ pub(super) struct NoCredentials(pub String);
 
 impl From<NoCredentials> for object_store::Error {
     fn from(error: NoCredentials) -> Self {
-        object_store::Error::Generic { store: "S3", source: Box::new(error) }
+        object_store::Error::Generic {
+            store: "S3",
+            source: Box::new(error),
+        }
     }
 }
 
@@ -67,7 +70,8 @@ fn choose(spec: &TierSpec, options: &TierOptions) -> Result<AwsCredentialProvide
 }
 
 fn from_file(spec: &TierSpec, profile: Option<String>) -> Result<AwsCredentialProvider, String> {
-    let path = key_path(spec).ok_or_else(|| format!("a profile needs --credentials-file, {SHARED_FILE} or HOME"))?;
+    let path = key_path(spec)
+        .ok_or_else(|| format!("a profile needs --credentials-file, {SHARED_FILE} or HOME"))?;
     let profile = profile.unwrap_or_else(|| DEFAULT_PROFILE.into());
     Ok(Arc::new(Credentials::File { path, profile }))
 }
@@ -94,7 +98,9 @@ impl CredentialProvider for Credentials {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let source = self.clone();
-        let read = spawn_blocking(move || source.read()).await.unwrap_or_else(|error| Err(error.to_string()));
+        let read = spawn_blocking(move || source.read())
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()));
         Ok(Arc::new(read.map_err(NoCredentials)?))
     }
 }
@@ -108,33 +114,50 @@ pub(super) fn default_profile(spec: &TierSpec) -> Option<String> {
 
 /// The region of the environment, or of the profile if one is named. Blocks.
 pub(super) fn default_region(spec: &TierSpec) -> Option<String> {
-    variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).or_else(|| {
-        let profile = spec.profile.clone().or_else(|| variable(PROFILE))?;
-        let files = [key_path(spec), aws_path("AWS_CONFIG_FILE", "config")];
-        files.iter().flatten().find_map(|path| key_file::value(&read_text(path).ok()?, &profile, "region"))
-    })
+    variable("AWS_REGION")
+        .or_else(|| variable("AWS_DEFAULT_REGION"))
+        .or_else(|| {
+            let profile = spec.profile.clone().or_else(|| variable(PROFILE))?;
+            let files = [key_path(spec), aws_path("AWS_CONFIG_FILE", "config")];
+            files
+                .iter()
+                .flatten()
+                .find_map(|path| key_file::value(&read_text(path).ok()?, &profile, "region"))
+        })
 }
 
 /// A variable of the environment; an empty one counts as unset.
 pub(super) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+    std::env::var(name)
+        .ok()
+        .map(|value| value.trim().to_owned())
+        .filter(|value| !value.is_empty())
 }
 
 fn key_path(spec: &TierSpec) -> Option<PathBuf> {
-    spec.credentials_file.clone().or_else(|| aws_path(SHARED_FILE, "credentials"))
+    spec.credentials_file
+        .clone()
+        .or_else(|| aws_path(SHARED_FILE, "credentials"))
 }
 
 /// The path in the variable `name`, or else `~/.aws/FILE`.
 fn aws_path(name: &str, file: &str) -> Option<PathBuf> {
-    variable(name).map(PathBuf::from).or_else(|| Some(Path::new(&variable("HOME")?).join(".aws").join(file)))
+    variable(name)
+        .map(PathBuf::from)
+        .or_else(|| Some(Path::new(&variable("HOME")?).join(".aws").join(file)))
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
+    let read = File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
     read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if bytes.len() > MAX_FILE_BYTES {
-        return Err(format!("{} is larger than {} KiB", path.display(), MAX_FILE_BYTES >> 10));
+        return Err(format!(
+            "{} is larger than {} KiB",
+            path.display(),
+            MAX_FILE_BYTES >> 10
+        ));
     }
 
     // This follows a byte order mark.

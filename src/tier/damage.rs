@@ -30,11 +30,17 @@ pub(super) struct Damage {
 
 impl Damage {
     pub fn of_object(reason: impl ToString) -> Self {
-        Damage { reason: reason.to_string(), needs_reading: false }
+        Damage {
+            reason: reason.to_string(),
+            needs_reading: false,
+        }
     }
 
     pub fn of_data(reason: impl ToString) -> Self {
-        Damage { reason: reason.to_string(), needs_reading: true }
+        Damage {
+            reason: reason.to_string(),
+            needs_reading: true,
+        }
     }
 }
 
@@ -44,9 +50,10 @@ impl Pack {
         match found {
             None => Some(Damage::of_object("the object is missing")),
             Some(found) if found.bytes == self.bytes => None,
-            Some(found) => {
-                Some(Damage::of_object(format!("the object has {} bytes instead of {}", found.bytes, self.bytes)))
-            }
+            Some(found) => Some(Damage::of_object(format!(
+                "the object has {} bytes instead of {}",
+                found.bytes, self.bytes
+            ))),
         }
     }
 
@@ -71,12 +78,18 @@ impl Tiers {
     }
 
     /// Marks the pack from which a block could not be read. Concurrent readers of the pack do the work once.
-    pub(super) async fn record_failed_read(&self, cid: Cid, pack: u64, error: &StoreError) -> Result<()> {
+    pub(super) async fn record_failed_read(
+        &self,
+        cid: Cid,
+        pack: u64,
+        error: &StoreError,
+    ) -> Result<()> {
         let _marking = self.marking.lock().await;
         if self.blocks().is_broken(&cid) || self.blocks().pack_of(&cid).await? != Some(pack) {
             return Ok(());
         }
-        self.record_locked(vec![(pack, Damage::of_data(error))]).await
+        self.record_locked(vec![(pack, Damage::of_data(error))])
+            .await
     }
 
     async fn record_locked(&self, mut found: Vec<(u64, Damage)>) -> Result<()> {
@@ -115,8 +128,14 @@ impl Tiers {
     /// Whether the bucket has a pack as it was written, by a recent answer.
     pub(super) async fn is_present(&self, pack: u64) -> bool {
         let mut answers = self.answers.lock().await;
-        if answers.since.is_none_or(|since| since.elapsed() > answers.lifetime.min(MAX_ANSWER_LIFETIME)) {
-            *answers = Answers { since: Some(time::now()), ..Answers::default() };
+        if answers
+            .since
+            .is_none_or(|since| since.elapsed() > answers.lifetime.min(MAX_ANSWER_LIFETIME))
+        {
+            *answers = Answers {
+                since: Some(time::now()),
+                ..Answers::default()
+            };
         }
         if let Some(known) = answers.by_pack.get(&pack) {
             return *known;
@@ -130,11 +149,15 @@ impl Tiers {
     }
 
     async fn ask_for(&self, id: u64) -> Result<bool> {
-        let Some(pack) = self.catalog.pack(id) else { return Ok(false) };
+        let Some(pack) = self.catalog.pack(id) else {
+            return Ok(false);
+        };
         let bucket = self.catalog.bucket(Some(&pack.tier))?;
 
         let damage = match tokio::time::timeout(PEEK_TIMEOUT, bucket.peek(&car_name(id))).await {
-            Ok(Ok(found)) if pack.is_overwritten(&found) => Some(Damage::of_data("the object was overwritten")),
+            Ok(Ok(found)) if pack.is_overwritten(&found) => {
+                Some(Damage::of_data("the object was overwritten"))
+            }
             Ok(Ok(found)) => pack.damage_in(Some(&found)),
             Ok(Err(error)) if error.kind() == Kind::Corrupt => Some(Damage::of_object(error)),
             _ => return Ok(false),

@@ -55,8 +55,13 @@ pub(super) struct Downloads {
 
 impl Downloads {
     pub fn new(buffer_bytes: u64, tasks: Tasks) -> Self {
-        let chunks = NonZeroUsize::new((buffer_bytes / CHUNK_BYTES) as usize).unwrap_or(NonZeroUsize::MIN);
-        Downloads { chunks: Mutex::new(LruCache::new(chunks)), permits: Arc::new(Semaphore::new(MAX_REQUESTS)), tasks }
+        let chunks =
+            NonZeroUsize::new((buffer_bytes / CHUNK_BYTES) as usize).unwrap_or(NonZeroUsize::MIN);
+        Downloads {
+            chunks: Mutex::new(LruCache::new(chunks)),
+            permits: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            tasks,
+        }
     }
 
     /// As much of the range as the object has.
@@ -70,18 +75,27 @@ impl Downloads {
             let within = |at: u64| data.len().min(at.saturating_sub(start) as usize);
             parts.push(data.slice(within(range.start)..within(range.end)));
         }
-        Ok(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() })
+        Ok(if parts.len() == 1 {
+            parts.remove(0)
+        } else {
+            parts.concat().into()
+        })
     }
 
     /// As [`Downloads::read`], by a request of its own.
     pub async fn read_anew(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
-        self.start(object, range).await.map_err(|error| error.duplicate())
+        self.start(object, range)
+            .await
+            .map_err(|error| error.duplicate())
     }
 
     /// Frees the chunks that are no longer read.
     pub fn expire(&self) {
         let mut chunks = lock(&self.chunks);
-        while chunks.peek_lru().is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER) {
+        while chunks
+            .peek_lru()
+            .is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER)
+        {
             chunks.pop_lru();
         }
     }
@@ -89,7 +103,11 @@ impl Downloads {
     /// Frees the chunks of packs whose objects have changed.
     pub fn forget(&self, packs: &HashSet<u64>) {
         let mut chunks = lock(&self.chunks);
-        let stale: Vec<_> = chunks.iter().map(|(key, _)| *key).filter(|(pack, _)| packs.contains(pack)).collect();
+        let stale: Vec<_> = chunks
+            .iter()
+            .map(|(key, _)| *key)
+            .filter(|(pack, _)| packs.contains(pack))
+            .collect();
         for key in stale {
             chunks.pop(&key);
         }
@@ -100,20 +118,38 @@ impl Downloads {
         if range.is_empty() {
             return Vec::new();
         }
-        let (first, last, now) = (range.start / CHUNK_BYTES, (range.end - 1) / CHUNK_BYTES, time::now());
-        let unread = || Chunk { reads: 0, last_read: now, whole: None };
+        let (first, last, now) = (
+            range.start / CHUNK_BYTES,
+            (range.end - 1) / CHUNK_BYTES,
+            time::now(),
+        );
+        let unread = || Chunk {
+            reads: 0,
+            last_read: now,
+            whole: None,
+        };
         let mut chunks = lock(&self.chunks);
-        let is_sequential =
-            chunks.peek(&(object.pack, first.wrapping_sub(1))).is_some_and(|before| before.reads > LONE_READS);
+        let is_sequential = chunks
+            .peek(&(object.pack, first.wrapping_sub(1)))
+            .is_some_and(|before| before.reads > LONE_READS);
         let chunk = chunks.get_or_insert_mut((object.pack, first), unread);
         (chunk.reads, chunk.last_read) = (chunk.reads.saturating_add(1), now);
         if chunk.whole.is_none() && chunk.reads <= LONE_READS {
             return vec![(range.start, self.start(object, range.clone()))];
         }
         let mut whole = |number: u64| {
-            let (chunk, start) = (chunks.get_or_insert_mut((object.pack, number), unread), number * CHUNK_BYTES);
+            let (chunk, start) = (
+                chunks.get_or_insert_mut((object.pack, number), unread),
+                number * CHUNK_BYTES,
+            );
             chunk.last_read = now;
-            (start, chunk.whole.get_or_insert_with(|| self.start(object, start..start + CHUNK_BYTES)).clone())
+            (
+                start,
+                chunk
+                    .whole
+                    .get_or_insert_with(|| self.start(object, start..start + CHUNK_BYTES))
+                    .clone(),
+            )
         };
         let needed = (first..=last).map(&mut whole).collect();
         if is_sequential && (last + 1) * CHUNK_BYTES < object.bytes {
@@ -123,7 +159,11 @@ impl Downloads {
     }
 
     fn start(&self, object: &Object, range: Range<u64>) -> Download {
-        let (bucket, name, permits) = (object.bucket.clone(), car_name(object.pack), self.permits.clone());
+        let (bucket, name, permits) = (
+            object.bucket.clone(),
+            car_name(object.pack),
+            self.permits.clone(),
+        );
         let (reply, result) = oneshot::channel();
         let task = AbortOnDropHandle::new(self.tasks.spawn("tier download", async move {
             let _permit = permits.acquire().await;
@@ -131,7 +171,10 @@ impl Downloads {
         }));
         let waiting = async move {
             let _task = task;
-            result.await.unwrap_or(Err(StoreError::Closed)).map_err(Arc::new)
+            result
+                .await
+                .unwrap_or(Err(StoreError::Closed))
+                .map_err(Arc::new)
         };
         waiting.boxed().shared()
     }

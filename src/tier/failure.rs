@@ -26,54 +26,84 @@ pub(super) fn explain(error: &object_store::Error) -> (Kind, Option<&'static str
     if let Some(wrong) = cause::<WrongRegion>(error) {
         return denied(wrong.to_string());
     }
-    let Some(Refusal { status, code, body, answer }) = Refusal::of(error) else {
-        let reason = transport_failure(error).unwrap_or_else(|| "its answer is not that of S3".into());
-        let remedy = certificate_remedy(&reason).unwrap_or("check the server and the tier's endpoint");
+    let Some(Refusal {
+        status,
+        code,
+        body,
+        answer,
+    }) = Refusal::of(error)
+    else {
+        let reason =
+            transport_failure(error).unwrap_or_else(|| "its answer is not that of S3".into());
+        let remedy =
+            certificate_remedy(&reason).unwrap_or("check the server and the tier's endpoint");
         return offline(format!("is unreachable: {reason}; {remedy}"));
     };
 
     let mentions = |words: &str| body.to_ascii_lowercase().contains(words);
-    let lacks_checksum = code == "MissingContentMD5" || mentions("object lock") && mentions("content-md5");
+    let lacks_checksum =
+        code == "MissingContentMD5" || mentions("object lock") && mentions("content-md5");
     match (status, code, error) {
-        (_, "NoSuchBucket", _) => offline(format!("has no bucket ({answer}); create it, or check the tier's URL")),
+        (_, "NoSuchBucket", _) => offline(format!(
+            "has no bucket ({answer}); create it, or check the tier's URL"
+        )),
         (_, "InvalidObjectState" | "ObjectNotInActiveTierError", _) => corrupt(format!(
             "has an object in Glacier or another archive class ({answer}); restore it at the provider, copy it to a \
              class that is read at once, and remove the lifecycle rule that moved it"
         )),
         // A missing KMS key can be a 404, and says nothing about the object.
-        _ if code.starts_with("KMS.") && code != "KMS.ThrottlingException" || mentions("<code>kms:") => {
-            denied(format!("cannot use its KMS key ({answer}); check the key and the permissions for it"))
+        _ if code.starts_with("KMS.") && code != "KMS.ThrottlingException"
+            || mentions("<code>kms:") =>
+        {
+            denied(format!(
+                "cannot use its KMS key ({answer}); check the key and the permissions for it"
+            ))
         }
-        (_, _, object_store::Error::NotFound { path, .. }) => corrupt(format!("has no object {path}")),
+        (_, _, object_store::Error::NotFound { path, .. }) => {
+            corrupt(format!("has no object {path}"))
+        }
         (416, ..) => corrupt("has an object that is cut off".into()),
         (429 | 503, ..) | (_, "KMS.ThrottlingException", _) => (
             Kind::Busy,
             Some(THROTTLED),
-            format!("is throttling requests ({answer}); try again later, or raise the provider's limits"),
+            format!(
+                "is throttling requests ({answer}); try again later, or raise the provider's limits"
+            ),
         ),
-        (408, ..) => offline("keeps timing out (RequestTimeout); check this machine's connection".into()),
+        (408, ..) => {
+            offline("keeps timing out (RequestTimeout); check this machine's connection".into())
+        }
         _ if lacks_checksum => denied(format!(
             "has Object Lock, which needs checksums ({answer}); repeat 'ipfs-kit tier add' to turn them on"
         )),
-        _ if code == "ObjectLocked" || mentions("object lock") || mentions("worm protected") => denied(format!(
-            "protects an object by Object Lock ({answer}); wait until its retention ends, or lift its legal hold"
-        )),
-        (_, "InvalidStorageClass", _) => denied(format!("lacks the storage class ({answer}); check --storage-class")),
-        (400 | 501, ..) if mentions("side encryption") => {
-            denied(format!("refuses the server-side encryption ({answer}); check --sse and the server's KMS"))
+        _ if code == "ObjectLocked" || mentions("object lock") || mentions("worm protected") => {
+            denied(format!(
+                "protects an object by Object Lock ({answer}); wait until its retention ends, or lift its legal hold"
+            ))
         }
+        (_, "InvalidStorageClass", _) => denied(format!(
+            "lacks the storage class ({answer}); check --storage-class"
+        )),
+        (400 | 501, ..) if mentions("side encryption") => denied(format!(
+            "refuses the server-side encryption ({answer}); check --sse and the server's KMS"
+        )),
         (400..=403, ..) => denied(format!(
             "refuses access ({answer}); check the credentials, their permissions and quota, the region and this \
              machine's clock"
         )),
-        _ => offline(format!("fails ({answer}); check the server, and the tier's endpoint and region")),
+        _ => offline(format!(
+            "fails ({answer}); check the server, and the tier's endpoint and region"
+        )),
     }
 }
 
 /// The reason why a service gave no key, which follows its name in a sentence.
 pub(super) fn of_key_service(error: &object_store::Error) -> String {
     if let Some(refusal) = Refusal::of(error) {
-        return format!("answers {}; check its address, the role and the token", refusal.answer);
+        return format!(
+            "answers {}; check its address, the role and the token",
+            refusal.answer
+        );
     }
     if let Some(reason) = transport_failure(error) {
         let remedy = certificate_remedy(&reason).unwrap_or("check its address and the token");
@@ -81,7 +111,11 @@ pub(super) fn of_key_service(error: &object_store::Error) -> String {
     }
 
     // The library has no type for this error. Its others may quote the response.
-    match causes(error).last().map(ToString::to_string).as_deref().and_then(|text| text.strip_prefix("Failed to read "))
+    match causes(error)
+        .last()
+        .map(ToString::to_string)
+        .as_deref()
+        .and_then(|text| text.strip_prefix("Failed to read "))
     {
         Some(file) => format!("cannot be asked: cannot read the {file}"),
         None => "answers without a key".into(),
@@ -108,8 +142,16 @@ impl Refusal<'_> {
         let status = refusal.status()?;
         let body = refusal.body().unwrap_or_default();
         let code = element(body, "Code");
-        let answer = code.map_or_else(|| status.to_string(), |code| format!("{} {code}", status.as_u16()));
-        Some(Refusal { status: status.as_u16(), code: code.unwrap_or_default(), body, answer })
+        let answer = code.map_or_else(
+            || status.to_string(),
+            |code| format!("{} {code}", status.as_u16()),
+        );
+        Some(Refusal {
+            status: status.as_u16(),
+            code: code.unwrap_or_default(),
+            body,
+            answer,
+        })
     }
 }
 
@@ -119,11 +161,16 @@ fn transport_failure(error: &object_store::Error) -> Option<String> {
         Some(failure) => failure.kind() != HttpErrorKind::Decode,
         None => cause::<RetryError>(error).is_some(),
     };
-    causes(error).last().filter(|_| is_transport).map(ToString::to_string)
+    causes(error)
+        .last()
+        .filter(|_| is_transport)
+        .map(ToString::to_string)
 }
 
 fn certificate_remedy(reason: &str) -> Option<&'static str> {
-    reason.contains("UnknownIssuer").then_some("set tier.ca_file to the certificate of the server's authority")
+    reason
+        .contains("UnknownIssuer")
+        .then_some("set tier.ca_file to the certificate of the server's authority")
 }
 
 fn cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
@@ -131,5 +178,7 @@ fn cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
 }
 
 fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    std::iter::successors(Some(error as &(dyn Error + 'static)), |&error| error.source())
+    std::iter::successors(Some(error as &(dyn Error + 'static)), |&error| {
+        error.source()
+    })
 }

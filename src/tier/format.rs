@@ -45,7 +45,11 @@ pub(super) enum IndexPlace {
 impl IndexPlace {
     /// The place for a pack of a folder whose objects are known.
     pub fn of(pack: u64, exists: impl Fn(&str) -> bool) -> Self {
-        if exists(&IndexPlace::Beside.name(pack)) { IndexPlace::Beside } else { IndexPlace::Folder }
+        if exists(&IndexPlace::Beside.name(pack)) {
+            IndexPlace::Beside
+        } else {
+            IndexPlace::Folder
+        }
     }
 
     pub fn name(self, pack: u64) -> String {
@@ -77,12 +81,19 @@ pub(super) fn decode_owner(bytes: &[u8]) -> Option<Generation> {
 }
 
 pub(super) fn links_name(cids: &[Cid]) -> String {
-    let digest = cids.iter().fold(Sha256::new(), |digest, cid| digest.chain_update(cid.hash().to_bytes())).finalize();
+    let digest = cids
+        .iter()
+        .fold(Sha256::new(), |digest, cid| {
+            digest.chain_update(cid.hash().to_bytes())
+        })
+        .finalize();
     format!("{}{LINKS}", data_encoding::HEXLOWER.encode(&digest[..16]))
 }
 
 pub(super) fn pack_of_car(name: &str) -> Option<u64> {
-    u64::from_str_radix(name.strip_suffix(".car")?, 16).ok().filter(|pack| car_name(*pack) == name)
+    u64::from_str_radix(name.strip_suffix(".car")?, 16)
+        .ok()
+        .filter(|pack| car_name(*pack) == name)
 }
 
 pub(super) fn pack_of_index(name: &str) -> Option<u64> {
@@ -99,7 +110,12 @@ pub(super) struct NewPack {
 
 impl NewPack {
     pub fn new(id: u64) -> Self {
-        NewPack { id, car: Vec::new(), stubs: Vec::new(), links: 0 }
+        NewPack {
+            id,
+            car: Vec::new(),
+            stubs: Vec::new(),
+            links: 0,
+        }
     }
 
     pub fn push(&mut self, LinkedBlock { block, links }: LinkedBlock) {
@@ -108,10 +124,18 @@ impl NewPack {
             self.car.extend(car::header(&[cid]));
         }
         self.car.extend(car::section_head(&cid, data.len()));
-        let at = PackOffset { pack: self.id, offset: self.car.len() as u32 };
+        let at = PackOffset {
+            pack: self.id,
+            offset: self.car.len() as u32,
+        };
         self.car.extend_from_slice(data);
         self.links += links.len();
-        self.stubs.push(ArchivedBlock { cid, links, size: data.len() as u32, at });
+        self.stubs.push(ArchivedBlock {
+            cid,
+            links,
+            size: data.len() as u32,
+            at,
+        });
     }
 
     /// The memory that it takes, in bytes.
@@ -122,7 +146,9 @@ impl NewPack {
 
 /// The size of the CAR object that has these blocks, in their order.
 pub(super) fn car_bytes(stubs: &[ArchivedBlock]) -> u64 {
-    stubs.last().map_or(0, |last| u64::from(last.at.offset) + u64::from(last.size))
+    stubs
+        .last()
+        .map_or(0, |last| u64::from(last.at.offset) + u64::from(last.size))
 }
 
 /// The block at a position of a pack, if it is intact.
@@ -138,7 +164,9 @@ pub(super) fn read_car(car: Bytes) -> (Vec<LinkedBlock>, bool) {
 
     let mut intact = Vec::new();
     while let Some(item) = reader.next_item() {
-        let car::Item::Section(section) = item else { continue };
+        let car::Item::Section(section) = item else {
+            continue;
+        };
         let block = section.verify().ok().and_then(|block| {
             let links = dag::links(block.cid(), block.data()).ok();
             dag::with_links(block, links).ok()
@@ -152,32 +180,59 @@ pub(super) fn read_car(car: Bytes) -> (Vec<LinkedBlock>, bool) {
 /// The index of an intact pack.
 pub(super) fn rebuild_index(car: Bytes) -> Option<Bytes> {
     let mut pack = NewPack::new(0);
-    read_car(car.clone()).0.into_iter().for_each(|block| pack.push(block));
+    read_car(car.clone())
+        .0
+        .into_iter()
+        .for_each(|block| pack.push(block));
     (pack.car == car).then(|| encode_index(&pack.stubs))
 }
 
 pub(super) fn encode_index(stubs: &[ArchivedBlock]) -> Bytes {
-    let row =
-        |stub: &ArchivedBlock| (binary(&stub.cid), stub.at.offset, stub.size, stub.links.iter().map(binary).collect());
+    let row = |stub: &ArchivedBlock| {
+        (
+            binary(&stub.cid),
+            stub.at.offset,
+            stub.size,
+            stub.links.iter().map(binary).collect(),
+        )
+    };
     seal::<IndexRow>(stubs.iter().map(row).collect())
 }
 
 /// The blocks of an index, as stubs into `pack`; `None` if it is damaged.
 pub(super) fn decode_index(bytes: &[u8], pack: u64) -> Option<Vec<ArchivedBlock>> {
     let stub = |(own, offset, size, links): IndexRow| {
-        let links = links.iter().map(|link| cid::decode(link).ok()).collect::<Option<_>>()?;
-        let stub = ArchivedBlock { cid: cid::decode(&own).ok()?, links, size, at: PackOffset { pack, offset } };
+        let links = links
+            .iter()
+            .map(|link| cid::decode(link).ok())
+            .collect::<Option<_>>()?;
+        let stub = ArchivedBlock {
+            cid: cid::decode(&own).ok()?,
+            links,
+            size,
+            at: PackOffset { pack, offset },
+        };
         (size as usize <= MAX_BLOCK_BYTES).then_some(stub)
     };
     unseal(bytes)?.into_iter().map(stub).collect()
 }
 
 pub(super) fn encode_pins(pins: Vec<Pin>) -> Bytes {
-    seal::<PinRow>(pins.into_iter().map(|pin| (binary(&pin.cid), pin.kind, pin.name)).collect())
+    seal::<PinRow>(
+        pins.into_iter()
+            .map(|pin| (binary(&pin.cid), pin.kind, pin.name))
+            .collect(),
+    )
 }
 
 pub(super) fn decode_pins(bytes: &[u8]) -> Option<Vec<Pin>> {
-    let pin = |(root, kind, name): PinRow| Some(Pin { cid: cid::decode(&root).ok()?, kind, name: fitting_name(name) });
+    let pin = |(root, kind, name): PinRow| {
+        Some(Pin {
+            cid: cid::decode(&root).ok()?,
+            kind,
+            name: fitting_name(name),
+        })
+    };
     unseal(bytes)?.into_iter().map(pin).collect()
 }
 
@@ -188,7 +243,11 @@ pub(super) fn digest(sealed: &[u8]) -> &[u8] {
 
 /// The first eight bytes of an encoded list's SHA-256, big-endian.
 pub(super) fn fingerprint(sealed: &[u8]) -> Option<u64> {
-    sealed.strip_prefix(MAGIC)?.first_chunk().copied().map(u64::from_be_bytes)
+    sealed
+        .strip_prefix(MAGIC)?
+        .first_chunk()
+        .copied()
+        .map(u64::from_be_bytes)
 }
 
 fn binary(cid: &Cid) -> ByteBuf {
@@ -225,18 +284,28 @@ mod tests {
         let (mut pack, mut links) = (NewPack::new(7), Vec::new());
         for size in [0, 1, 300] {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![9; size]).unwrap();
-            pack.push(LinkedBlock { block: block.clone(), links: links.clone() });
+            pack.push(LinkedBlock {
+                block: block.clone(),
+                links: links.clone(),
+            });
             links.push(*block.cid());
         }
         let index = encode_index(&pack.stubs);
         assert_eq!(decode_index(&index, 7).unwrap(), pack.stubs);
         for stub in pack.stubs {
-            Block::verify(stub.cid, pack.car[stub.at.offset as usize..][..stub.size as usize].to_vec()).unwrap();
+            Block::verify(
+                stub.cid,
+                pack.car[stub.at.offset as usize..][..stub.size as usize].to_vec(),
+            )
+            .unwrap();
         }
         for at in 0..index.len() {
             let mut changed = index.to_vec();
             changed[at] ^= 1;
-            assert_eq!((decode_index(&changed, 7), decode_index(&index[..at], 7)), (None, None));
+            assert_eq!(
+                (decode_index(&changed, 7), decode_index(&index[..at], 7)),
+                (None, None)
+            );
         }
     }
 }

@@ -15,10 +15,15 @@ pub(super) fn parse(text: &str, profile: &str) -> Result<AwsCredential, String> 
 
     let needs = format!("needs the lines {KEY_ID}=… and {SECRET}=…");
     if profile != DEFAULT_PROFILE {
-        return Err(format!("{needs} in [{profile}]; profiles with a role, SSO or a process are not supported"));
+        return Err(format!(
+            "{needs} in [{profile}]; profiles with a role, SSO or a process are not supported"
+        ));
     }
 
-    let mut keys = [',', ';', '\t'].into_iter().find_map(|separator| table(text, separator)).unwrap_or_default();
+    let mut keys = [',', ';', '\t']
+        .into_iter()
+        .find_map(|separator| table(text, separator))
+        .unwrap_or_default();
     if keys.len() > 1 {
         return Err(format!("has {} keys; keep one row", keys.len()));
     }
@@ -33,12 +38,17 @@ pub(super) fn parse(text: &str, profile: &str) -> Result<AwsCredential, String> 
 /// The key in the variables that `get` looks up.
 pub(super) fn key(get: &dyn Fn(&str) -> Option<String>) -> Option<AwsCredential> {
     let get = |name| header_text(&get(name)?);
-    Some(AwsCredential { key_id: get(KEY_ID)?, secret_key: get(SECRET)?, token: get(TOKEN) })
+    Some(AwsCredential {
+        key_id: get(KEY_ID)?,
+        secret_key: get(SECRET)?,
+        token: get(TOKEN),
+    })
 }
 
 fn header_text(value: &str) -> Option<String> {
     let value = value.trim();
-    (!value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic())).then(|| value.to_owned())
+    (!value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic()))
+        .then(|| value.to_owned())
 }
 
 pub(super) fn has_profiles(text: &str) -> bool {
@@ -68,7 +78,12 @@ fn lines(text: &str) -> impl Iterator<Item = &str> {
 /// The name in `[NAME]`, or in `[profile NAME]` as AWS's config file has it.
 fn section(line: &str) -> Option<&str> {
     let name = line.strip_prefix('[')?.split(']').next()?.trim();
-    Some(name.strip_prefix("profile ").unwrap_or(name).trim().trim_matches('"'))
+    Some(
+        name.strip_prefix("profile ")
+            .unwrap_or(name)
+            .trim()
+            .trim_matches('"'),
+    )
 }
 
 /// The keys below a header that names their columns.
@@ -81,7 +96,11 @@ fn table(text: &str, separator: char) -> Option<Vec<AwsCredential>> {
 
     let keys = rows.filter_map(|row| {
         let cell = |at: usize| header_text(row.get(at)?);
-        Some(AwsCredential { key_id: cell(id)?, secret_key: cell(secret)?, token: None })
+        Some(AwsCredential {
+            key_id: cell(id)?,
+            secret_key: cell(secret)?,
+            token: None,
+        })
     });
     Some(keys.collect())
 }
@@ -92,5 +111,7 @@ fn cells(line: &str, separator: char) -> Vec<&str> {
         is_quoted ^= c == '"';
         c == separator && !is_quoted
     };
-    line.split(ends_cell).map(|cell| cell.trim().trim_matches('"').trim()).collect()
+    line.split(ends_cell)
+        .map(|cell| cell.trim().trim_matches('"').trim())
+        .collect()
 }

@@ -36,18 +36,30 @@ impl KeyService {
         let transport = |proxy| Transport::new(options, proxy).map_err(|error| error.to_string());
         let (name, builder) = if let Some(url) = &options.metadata_service {
             let builder = builder().with_metadata_endpoint(url.trim_end_matches('/'));
-            ("tier.metadata_service", builder.with_http_connector(transport(None)?))
+            (
+                "tier.metadata_service",
+                builder.with_http_connector(transport(None)?),
+            )
         } else if let Some(file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
-            ("STS (web identity)", web_identity(spec, file)?.with_http_connector(transport(spec.proxy.as_deref())?))
+            (
+                "STS (web identity)",
+                web_identity(spec, file)?.with_http_connector(transport(spec.proxy.as_deref())?),
+            )
         } else if let Some(url) = container_url()? {
-            ("the container's credentials service", container(url, transport(None)?)?)
+            (
+                "the container's credentials service",
+                container(url, transport(None)?)?,
+            )
         } else {
             return Ok(None);
         };
 
         // The library hands out its providers only as a part of a store.
         let store = builder.build().map_err(|error| error.to_string())?;
-        Ok(Some(KeyService { name, keys: store.credentials().clone() }))
+        Ok(Some(KeyService {
+            name,
+            keys: store.credentials().clone(),
+        }))
     }
 }
 
@@ -57,7 +69,8 @@ impl CredentialProvider for KeyService {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         // Only text is passed on, so that the service's status is never taken for the bucket's.
-        let explain = |error| NoCredentials(format!("{} {}", self.name, failure::of_key_service(&error)));
+        let explain =
+            |error| NoCredentials(format!("{} {}", self.name, failure::of_key_service(&error)));
         Ok(self.keys.get_credential().await.map_err(explain)?)
     }
 }
@@ -67,7 +80,11 @@ fn builder() -> AmazonS3Builder {
         .with_bucket_name("unused")
         // Replaces the default address, to which the library falls back if a source is incomplete.
         .with_metadata_endpoint("")
-        .with_retry(RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() })
+        .with_retry(RetryConfig {
+            max_retries: MAX_RETRIES,
+            retry_timeout: RETRY_TIMEOUT,
+            ..Default::default()
+        })
 }
 
 fn web_identity(spec: &TierSpec, token_file: String) -> Result<AmazonS3Builder, String> {
@@ -76,7 +93,10 @@ fn web_identity(spec: &TierSpec, token_file: String) -> Result<AmazonS3Builder, 
         .with_region(variable("AWS_REGION").unwrap_or_else(|| spec.region().into()))
         .with_config(Key::WebIdentityTokenFile, token_file)
         .with_config(Key::RoleArn, role)
-        .with_config(Key::RoleSessionName, variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "ipfs-kit".into()));
+        .with_config(
+            Key::RoleSessionName,
+            variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "ipfs-kit".into()),
+        );
     Ok(match variable("AWS_ENDPOINT_URL_STS") {
         Some(url) => builder.with_config(Key::StsEndpoint, url),
         None => builder,
@@ -94,12 +114,17 @@ fn container_url() -> Result<Option<String>, String> {
 fn container(url: String, transport: Transport) -> Result<AmazonS3Builder, String> {
     let builder = builder().with_config(Key::ContainerCredentialsFullUri, url);
     if let Some(file) = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-        return Ok(builder.with_config(Key::ContainerAuthorizationTokenFile, file).with_http_connector(transport));
+        return Ok(builder
+            .with_config(Key::ContainerAuthorizationTokenFile, file)
+            .with_http_connector(transport));
     }
 
     // The library takes a full URI only with a token file, so it gets an empty one.
-    let token = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(HeaderValue::try_from).transpose();
-    let token = token.map_err(|_| "AWS_CONTAINER_AUTHORIZATION_TOKEN has to be one line of text")?;
+    let token = variable("AWS_CONTAINER_AUTHORIZATION_TOKEN")
+        .map(HeaderValue::try_from)
+        .transpose();
+    let token =
+        token.map_err(|_| "AWS_CONTAINER_AUTHORIZATION_TOKEN has to be one line of text")?;
     let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
     Ok(builder.with_http_connector(FixedToken { transport, token }))
 }

@@ -104,8 +104,9 @@ impl Tiers {
     /// Connects the repo's block store to its tiers. Sends no request.
     pub async fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>> {
         let requests = Arc::<AtomicU64>::default();
-        let catalog =
-            Catalog::load(repo.state().clone(), &|spec, folder| Bucket::new(spec, folder, &options, requests.clone()))?;
+        let catalog = Catalog::load(repo.state().clone(), &|spec, folder| {
+            Bucket::new(spec, folder, &options, requests.clone())
+        })?;
         repo.blocks().mark_broken(catalog.damaged_packs()).await?;
 
         let tiers = Arc::new(Tiers {
@@ -133,7 +134,8 @@ impl Tiers {
 
     fn attach(self: &Arc<Self>) {
         let exist = !self.catalog.buckets().is_empty();
-        self.blocks().set_archive(exist.then(|| Arc::downgrade(self) as Weak<dyn Archive>));
+        self.blocks()
+            .set_archive(exist.then(|| Arc::downgrade(self) as Weak<dyn Archive>));
         self.exist.send_replace(exist);
     }
 
@@ -154,16 +156,27 @@ impl Tiers {
         let folder = match &known {
             Some(known) => known.folder.clone(),
             None if self.catalog.buckets().len() < MAX_TIERS => self.new_folder_name(),
-            None => return Err(StoreError::tier(Kind::Invalid, format!("a node has at most {MAX_TIERS} tiers"))),
+            None => {
+                return Err(StoreError::tier(
+                    Kind::Invalid,
+                    format!("a node has at most {MAX_TIERS} tiers"),
+                ));
+            }
         };
 
         let stored = known.as_ref().map(|known| known.spec.clone());
-        let spec = provider::negotiate(spec, stored, &folder, &self.options, &self.requests).await?;
+        let spec =
+            provider::negotiate(spec, stored, &folder, &self.options, &self.requests).await?;
         let bucket = self.connect(spec, folder)?;
         bucket.probe().await?;
         match &known {
-            None => self.catalog.set_owner(&bucket, self.folder_id.clone()).await?,
-            Some(known) if known.url() == bucket.url() && known.spec.endpoint == bucket.spec.endpoint => {}
+            None => {
+                self.catalog
+                    .set_owner(&bucket, self.folder_id.clone())
+                    .await?
+            }
+            Some(known)
+                if known.url() == bucket.url() && known.spec.endpoint == bucket.spec.endpoint => {}
             Some(_) => {
                 self.require_packs(&bucket).await?;
                 self.catalog.forget_etags(&bucket).await?;
@@ -172,7 +185,9 @@ impl Tiers {
         self.test_conditions(&bucket).await?;
 
         let repo = self.repo.clone();
-        spawn_blocking(move || repo.allow_stubs()).await.map_err(|_| StoreError::Closed)??;
+        spawn_blocking(move || repo.allow_stubs())
+            .await
+            .map_err(|_| StoreError::Closed)??;
         self.catalog.put_bucket(bucket.clone()).await?;
         self.attach();
 
@@ -192,9 +207,15 @@ impl Tiers {
         needed.retain(|(id, _)| in_use.contains(id) && self.catalog.damage(*id).is_none());
 
         let listing = bucket.objects(&bucket.folder).await?;
-        let names = needed.iter().map(|(id, pack)| (format::car_name(*id), pack));
-        let lacking: Vec<_> = names.filter(|(name, pack)| pack.damage_in(listing.get(name)).is_some()).collect();
-        let Some((example, _)) = lacking.first() else { return Ok(()) };
+        let names = needed
+            .iter()
+            .map(|(id, pack)| (format::car_name(*id), pack));
+        let lacking: Vec<_> = names
+            .filter(|(name, pack)| pack.damage_in(listing.get(name)).is_some())
+            .collect();
+        let Some((example, _)) = lacking.first() else {
+            return Ok(());
+        };
 
         let message = format!(
             "the tier {} exists, and its packs are not in {}: it lacks {} of {}, such as {example}. Copy them there and \
@@ -233,13 +254,21 @@ impl Tiers {
     async fn empty_folder(&self, bucket: &Bucket) -> Result<()> {
         self.advance(bucket).await?;
         self.purge(bucket).await?;
-        self.delete_branches(bucket, self.catalog.branch_objects(bucket)?.into_keys().collect()).await?;
+        self.delete_branches(
+            bucket,
+            self.catalog.branch_objects(bucket)?.into_keys().collect(),
+        )
+        .await?;
         bucket.delete(format::PINS).await?;
         bucket.delete(format::OWNER).await
     }
 
     pub fn list(&self) -> Vec<Tier> {
-        self.catalog.buckets().iter().map(|bucket| self.describe(bucket)).collect()
+        self.catalog
+            .buckets()
+            .iter()
+            .map(|bucket| self.describe(bucket))
+            .collect()
     }
 
     /// Fails without this tier, or without any.
@@ -252,7 +281,9 @@ impl Tiers {
     }
 
     pub fn is_pack_in(&self, pack: u64, tier: &str) -> bool {
-        self.catalog.pack(pack).is_some_and(|pack| pack.tier == tier)
+        self.catalog
+            .pack(pack)
+            .is_some_and(|pack| pack.tier == tier)
     }
 
     fn describe(&self, bucket: &Bucket) -> Tier {
@@ -262,7 +293,11 @@ impl Tiers {
             folder: bucket.folder.clone(),
             packs: packs.len() as u64,
             bytes: packs.iter().map(|(_, pack)| pack.bytes).sum(),
-            conditional_writes: self.catalog.ownership(bucket).ok().and_then(|own| own.conditional_writes),
+            conditional_writes: self
+                .catalog
+                .ownership(bucket)
+                .ok()
+                .and_then(|own| own.conditional_writes),
         }
     }
 
@@ -300,21 +335,38 @@ impl Tiers {
     }
 
     fn object(&self, pack: u64) -> Result<Object> {
-        let unknown = || StoreError::tier(Kind::Corrupt, format!("no tier has the pack {}", format::car_name(pack)));
+        let unknown = || {
+            StoreError::tier(
+                Kind::Corrupt,
+                format!("no tier has the pack {}", format::car_name(pack)),
+            )
+        };
         let row = self.catalog.pack(pack).ok_or_else(unknown)?;
-        Ok(Object { bucket: self.catalog.bucket(Some(&row.tier))?, pack, bytes: row.bytes })
+        Ok(Object {
+            bucket: self.catalog.bucket(Some(&row.tier))?,
+            pack,
+            bytes: row.bytes,
+        })
     }
 
     async fn read_block(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block> {
-        let (object, range) = (self.object(at.pack)?, u64::from(at.offset)..u64::from(at.offset) + u64::from(size));
+        let (object, range) = (
+            self.object(at.pack)?,
+            u64::from(at.offset)..u64::from(at.offset) + u64::from(size),
+        );
         if let Some(block) = verify(cid, self.downloads.read(&object, range.clone()).await?).await {
             return Ok(block);
         }
         // The bytes may have been damaged on their way, or be older than a repair.
-        verify(cid, self.downloads.read_anew(&object, range).await?).await.ok_or_else(|| {
-            let (url, name) = (object.bucket.url(), format::car_name(at.pack));
-            StoreError::tier(Kind::Corrupt, format!("{url}/{name} has other bytes at offset {}", at.offset))
-        })
+        verify(cid, self.downloads.read_anew(&object, range).await?)
+            .await
+            .ok_or_else(|| {
+                let (url, name) = (object.bucket.url(), format::car_name(at.pack));
+                StoreError::tier(
+                    Kind::Corrupt,
+                    format!("{url}/{name} has other bytes at offset {}", at.offset),
+                )
+            })
     }
 }
 
@@ -324,7 +376,10 @@ impl Archive for Tiers {
             match self.read_block(cid, at, size).await {
                 Err(error) if error.kind() == Kind::Corrupt => {
                     self.record_failed_read(cid, at.pack, &error).await?;
-                    let message = format!("the archived block {cid} is damaged: {error}; {}", alerts::REPAIR);
+                    let message = format!(
+                        "the archived block {cid} is damaged: {error}; {}",
+                        alerts::REPAIR
+                    );
                     Err(StoreError::tier(Kind::Corrupt, message))
                 }
                 read => read,
@@ -337,14 +392,27 @@ impl Archive for Tiers {
     }
 
     fn check(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async { Tiers::check(self, Depth::Requested(0.0)).await.failures.pop().map_or(Ok(()), Err) })
+        Box::pin(async {
+            Tiers::check(self, Depth::Requested(0.0))
+                .await
+                .failures
+                .pop()
+                .map_or(Ok(()), Err)
+        })
     }
 
     fn faults(&self) -> Vec<Fault> {
-        let fault = |DamagedPack { object, blocks, reason, .. }| {
+        let fault = |DamagedPack {
+                         object,
+                         blocks,
+                         reason,
+                         ..
+                     }| {
             Fault::of(
                 object,
-                format!("{reason}; {blocks} block(s) are lost, and 'ipfs-kit tier check' names their pins"),
+                format!(
+                    "{reason}; {blocks} block(s) are lost, and 'ipfs-kit tier check' names their pins"
+                ),
             )
         };
         self.damaged().into_iter().map(fault).collect()
@@ -360,12 +428,18 @@ impl Archive for Tiers {
 
     fn buckets(&self) -> Vec<String> {
         let buckets = self.catalog.buckets();
-        buckets.iter().map(|bucket| bucket_name(&bucket.spec.url, bucket.spec.endpoint.as_deref())).collect()
+        buckets
+            .iter()
+            .map(|bucket| bucket_name(&bucket.spec.url, bucket.spec.endpoint.as_deref()))
+            .collect()
     }
 
     fn bucket_of(&self, pack: u64) -> Option<String> {
         let bucket = self.object(pack).ok()?.bucket;
-        Some(bucket_name(&bucket.spec.url, bucket.spec.endpoint.as_deref()))
+        Some(bucket_name(
+            &bucket.spec.url,
+            bucket.spec.endpoint.as_deref(),
+        ))
     }
 }
 
@@ -373,7 +447,9 @@ async fn verify(cid: Cid, data: Bytes) -> Option<Block> {
     if data.len() <= INLINE_HASH_BYTES {
         return Block::verify(cid, data).ok();
     }
-    spawn_blocking(move || Block::verify(cid, data).ok()).await.ok()?
+    spawn_blocking(move || Block::verify(cid, data).ok())
+        .await
+        .ok()?
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
+use object_store::{
+    Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion,
+};
 
 use super::{
     Result,
@@ -25,7 +27,10 @@ impl From<&ObjectMeta> for ObjectInfo {
     fn from(meta: &ObjectMeta) -> Self {
         ObjectInfo {
             bytes: meta.size,
-            etag: meta.e_tag.as_ref().map(|etag| etag.trim_matches('"').to_owned()),
+            etag: meta
+                .e_tag
+                .as_ref()
+                .map(|etag| etag.trim_matches('"').to_owned()),
             modified_ms: meta.last_modified.timestamp_millis(),
         }
     }
@@ -60,21 +65,32 @@ pub(super) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
 impl Bucket {
     /// Costs one request for 1,000 objects. A bucket that was deleted has none, and opens its alert.
     pub async fn objects(&self, folder: &str) -> Result<Listing> {
-        let listed = self.store.list_with_delimiter(Some(&self.path(&[folder]))).await;
-        let is_deleted = listed.as_ref().is_err_and(|error| error.to_string().contains("<Code>NoSuchBucket<"));
+        let listed = self
+            .store
+            .list_with_delimiter(Some(&self.path(&[folder])))
+            .await;
+        let is_deleted = listed
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("<Code>NoSuchBucket<"));
         let objects = match self.judge(Access::Read, listed) {
             Err(_) if is_deleted => Vec::new(),
             listed => listed?.objects,
         };
 
-        Ok(objects.iter().filter_map(|meta| Some((meta.location.filename()?.to_owned(), meta.into()))).collect())
+        Ok(objects
+            .iter()
+            .filter_map(|meta| Some((meta.location.filename()?.to_owned(), meta.into())))
+            .collect())
     }
 
     /// Reads the first byte of an object. Unlike HEAD and a listing, that fails for a frozen one.
     pub async fn peek(&self, name: &str) -> Result<ObjectInfo> {
         let reading = async {
             let first_byte = GetOptions::new().with_range(Some(0..1_u64));
-            let found = self.store.get_opts(&self.path(&[&self.folder, name]), first_byte).await?;
+            let found = self
+                .store
+                .get_opts(&self.path(&[&self.folder, name]), first_byte)
+                .await?;
             let info = ObjectInfo::from(&found.meta);
             found.bytes().await.map(|_| info)
         };
@@ -83,15 +99,23 @@ impl Bucket {
 
     /// The condition that an object stays as it is now.
     pub async fn version_of(&self, name: &str) -> Result<Expected> {
-        let found = self.judge(Access::Read, self.store.head(&self.path(&[&self.folder, name])).await);
-        Ok(unless_damaged(found)?.as_ref().map_or(Expected::Absent, Expected::unchanged))
+        let found = self.judge(
+            Access::Read,
+            self.store.head(&self.path(&[&self.folder, name])).await,
+        );
+        Ok(unless_damaged(found)?
+            .as_ref()
+            .map_or(Expected::Absent, Expected::unchanged))
     }
 
     /// The start of an object, empty if it cannot be read, and the condition that it stays as it is.
     pub async fn get_versioned(&self, name: &str, max_bytes: u64) -> Result<(Bytes, Expected)> {
         let reading = async {
             let start = GetOptions::new().with_range(Some(0..max_bytes));
-            let found = self.store.get_opts(&self.path(&[&self.folder, name]), start).await?;
+            let found = self
+                .store
+                .get_opts(&self.path(&[&self.folder, name]), start)
+                .await?;
             let version = Expected::unchanged(&found.meta);
             Ok((found.bytes().await?, version))
         };
@@ -110,10 +134,17 @@ impl Bucket {
         let mode = match expected {
             Expected::Any => return self.put(name, data).await.map(|()| true),
             Expected::Absent => PutMode::Create,
-            Expected::Version(etag) => PutMode::Update(UpdateVersion { e_tag: Some(etag), version: None }),
+            Expected::Version(etag) => PutMode::Update(UpdateVersion {
+                e_tag: Some(etag),
+                version: None,
+            }),
         };
 
-        let written = match self.store.put_opts(&self.path(&[&self.folder, name]), data.into(), mode.into()).await {
+        let written = match self
+            .store
+            .put_opts(&self.path(&[&self.folder, name]), data.into(), mode.into())
+            .await
+        {
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
             written => written.map(|_| true),
         };
@@ -128,7 +159,10 @@ impl Bucket {
             let put = |expected| self.put_if(PROBE, data.clone(), expected);
             let honours = put(Expected::Absent).await?
                 && !put(Expected::Absent).await?
-                && !put(Expected::Version("\"0123456789abcdef0123456789abcdef\"".into())).await?
+                && !put(Expected::Version(
+                    "\"0123456789abcdef0123456789abcdef\"".into(),
+                ))
+                .await?
                 && put(self.version_of(PROBE).await?).await?;
             Result::<bool>::Ok(honours)
         };

@@ -38,12 +38,15 @@ impl TierOptions {
 
     /// The size of a pack, which is built in memory, and of the buffer for downloads.
     pub(super) fn buffer_bytes(&self) -> u64 {
-        self.max_memory.map_or(MAX_BUFFER_BYTES, |budget| MAX_BUFFER_BYTES.min(budget / 16))
+        self.max_memory
+            .map_or(MAX_BUFFER_BYTES, |budget| MAX_BUFFER_BYTES.min(budget / 16))
     }
 
     /// Fits the repo's caches into the memory budget. Their defaults fit the smallest one.
     pub(crate) fn limit_caches(&self, store: &mut StoreOptions) {
-        let Some(budget) = self.max_memory else { return };
+        let Some(budget) = self.max_memory else {
+            return;
+        };
         store.block_cache_bytes = store.block_cache_bytes.map(|bytes| bytes.min(budget / 4));
         store.kv_cache_bytes = store.kv_cache_bytes.min((budget / 16) as usize);
         store.soft_cache_bytes = store.soft_cache_bytes.min(budget / 16);
@@ -109,13 +112,20 @@ impl TierSpec {
             (&self.proxy, &stored.proxy),
         ];
         self.virtual_hosts != stored.virtual_hosts
-            || options.iter().any(|(asked, got)| asked.as_deref().is_some_and(is_on) && got.is_none())
+            || options
+                .iter()
+                .any(|(asked, got)| asked.as_deref().is_some_and(is_on) && got.is_none())
     }
 
     /// Keeps the class and the encryption of `known` unless they are given: no request would fail without them.
     pub(super) fn inherit_storage_options(&mut self, known: Option<&TierSpec>) {
-        let class = self.storage_class.take().or_else(|| known?.storage_class.clone());
-        self.storage_class = class.filter(|class| is_on(class)).map(|class| class.to_ascii_uppercase());
+        let class = self
+            .storage_class
+            .take()
+            .or_else(|| known?.storage_class.clone());
+        self.storage_class = class
+            .filter(|class| is_on(class))
+            .map(|class| class.to_ascii_uppercase());
 
         if self.sse.is_none() {
             self.sse = known.and_then(|known| known.sse.clone());
@@ -135,8 +145,13 @@ impl TierSpec {
     }
 
     fn check_storage_options(&self) -> Result<(), &'static str> {
-        if matches!(self.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE")) {
-            return Err("GLACIER and DEEP_ARCHIVE cannot be read at once; use GLACIER_IR or STANDARD_IA");
+        if matches!(
+            self.storage_class.as_deref(),
+            Some("GLACIER" | "DEEP_ARCHIVE")
+        ) {
+            return Err(
+                "GLACIER and DEEP_ARCHIVE cannot be read at once; use GLACIER_IR or STANDARD_IA",
+            );
         }
         if !self.storage_class.as_deref().is_none_or(is_word) {
             return Err("a storage class is a word such as STANDARD_IA");
@@ -154,10 +169,18 @@ impl TierSpec {
     }
 
     fn check_access_options(&self) -> Result<(), &'static str> {
-        if self.profile.as_deref().is_some_and(|name| !is_line(name, MAX_PROFILE_BYTES)) {
+        if self
+            .profile
+            .as_deref()
+            .is_some_and(|name| !is_line(name, MAX_PROFILE_BYTES))
+        {
             return Err("a profile is a name of 1 to 255 bytes");
         }
-        if self.proxy.as_deref().is_some_and(|url| !url.starts_with("http://") || check_endpoint(url).is_err()) {
+        if self
+            .proxy
+            .as_deref()
+            .is_some_and(|url| !url.starts_with("http://") || check_endpoint(url).is_err())
+        {
             return Err("the proxy has to be http://HOST[:PORT], without a user");
         }
         let has_domain = |url: &str| Url::parse(url).is_ok_and(|url| url.domain().is_some());
@@ -172,17 +195,27 @@ impl TierSpec {
         let invalid = |message: &str| StoreError::tier(Kind::Invalid, message);
         check_name(&self.name)?;
         if let Some(endpoint) = &self.endpoint {
-            check_endpoint(endpoint).map_err(|reason| invalid(&format!("the endpoint {reason}")))?;
+            check_endpoint(endpoint)
+                .map_err(|reason| invalid(&format!("the endpoint {reason}")))?;
         }
         if !self.region.as_deref().is_none_or(is_word) {
-            return Err(invalid("a region is a word such as eu-west-1; check --region and AWS_REGION"));
+            return Err(invalid(
+                "a region is a word such as eu-west-1; check --region and AWS_REGION",
+            ));
         }
         self.check_storage_options().map_err(invalid)?;
         self.check_access_options().map_err(invalid)?;
 
-        let rest = self.url.strip_prefix("s3://").filter(|rest| rest.len() <= MAX_URL_BYTES).unwrap_or_default();
+        let rest = self
+            .url
+            .strip_prefix("s3://")
+            .filter(|rest| rest.len() <= MAX_URL_BYTES)
+            .unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let parsed = Path::parse(prefix).ok().filter(|_| is_word(bucket)).map(|prefix| (bucket, prefix));
+        let parsed = Path::parse(prefix)
+            .ok()
+            .filter(|_| is_word(bucket))
+            .map(|prefix| (bucket, prefix));
         parsed.ok_or_else(|| {
             invalid(
                 "a tier's URL is s3://BUCKET or s3://BUCKET/PREFIX, of at most 512 bytes; --endpoint names the server",
@@ -203,15 +236,21 @@ fn is_line(text: &str, max_bytes: usize) -> bool {
 pub(super) fn is_word(text: &str) -> bool {
     text.len() <= 255
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 /// Checks the URL of a server; the error follows its name in a sentence.
 pub(crate) fn check_endpoint(text: &str) -> Result<(), String> {
     let is_http = Url::parse(text).is_ok()
-        && text.parse::<hyper::Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        && text
+            .parse::<hyper::Uri>()
+            .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     match is_http && text.len() <= MAX_URL_BYTES && !text.contains(['@', '?', '#']) {
         true => Ok(()),
-        false => Err("has to be http://HOST[:PORT] or https://HOST[:PORT], without a user or a query".into()),
+        false => Err(
+            "has to be http://HOST[:PORT] or https://HOST[:PORT], without a user or a query".into(),
+        ),
     }
 }

@@ -54,7 +54,12 @@ pub(super) struct StoredOwner {
 /// Inode and time of creation: a rename keeps them, a copy does not. Device numbers can change with each boot.
 pub(super) fn identify(folder: &Path) -> Vec<u8> {
     let created = |found: &std::fs::Metadata| found.created().ok()?.duration_since(UNIX_EPOCH).ok();
-    cbor::to_vec(&folder.metadata().ok().map(|found| (found.ino(), created(&found))))
+    cbor::to_vec(
+        &folder
+            .metadata()
+            .ok()
+            .map(|found| (found.ino(), created(&found))),
+    )
 }
 
 impl Tiers {
@@ -89,20 +94,36 @@ impl Tiers {
 
         let is_newer = match generation {
             _ if own.is_superseded => false,
-            Some(found) => found.number >= own.generation.number && !own.tokens.contains(&found.token),
+            Some(found) => {
+                found.number >= own.generation.number && !own.tokens.contains(&found.token)
+            }
             // An earlier release has written the folder, or the object is lost.
             None => self.has_foreign_pack(bucket).await?,
         };
         if is_newer && generation != Some(own.generation) {
-            self.catalog.set_ownership(bucket, &Ownership { is_superseded: true, ..own }).await?;
+            self.catalog
+                .set_ownership(
+                    bucket,
+                    &Ownership {
+                        is_superseded: true,
+                        ..own
+                    },
+                )
+                .await?;
         }
-        Ok(StoredOwner { generation, version })
+        Ok(StoredOwner {
+            generation,
+            version,
+        })
     }
 
     /// Whether the folder has a complete pack that this repo has not recorded.
     async fn has_foreign_pack(&self, bucket: &Bucket) -> Result<bool> {
         let listing = bucket.objects(&bucket.folder).await?;
-        let packs: Vec<u64> = listing.keys().filter_map(|name| format::pack_of_car(name)).collect();
+        let packs: Vec<u64> = listing
+            .keys()
+            .filter_map(|name| format::pack_of_car(name))
+            .collect();
 
         for pack in packs {
             if self.catalog.pack(pack).is_none() {
@@ -121,7 +142,11 @@ impl Tiers {
     }
 
     /// As [`Tiers::advance`], and changes what the generation says about the list of pins.
-    pub(super) async fn advance_with(&self, bucket: &Bucket, change: &(dyn Fn(&mut Generation) + Sync)) -> Result<()> {
+    pub(super) async fn advance_with(
+        &self,
+        bucket: &Bucket,
+        change: &(dyn Fn(&mut Generation) + Sync),
+    ) -> Result<()> {
         self.check_owner(bucket)?;
 
         for _ in 0..MAX_ATTEMPTS {
@@ -131,15 +156,24 @@ impl Tiers {
             let mut own = self.catalog.ownership(bucket)?;
             let is_conditional = match own.conditional_writes {
                 Some(known) => known,
-                None => *own.conditional_writes.insert(bucket.honours_conditions().await?),
+                None => *own
+                    .conditional_writes
+                    .insert(bucket.honours_conditions().await?),
             };
 
             // A write whose answer was lost has succeeded.
-            if let Some(found) = stored.generation.filter(|found| found.number >= own.generation.number) {
+            if let Some(found) = stored
+                .generation
+                .filter(|found| found.number >= own.generation.number)
+            {
                 own.generation = found;
             }
 
-            let mut next = Generation { number: own.generation.number + 1, token: random::u64(), ..own.generation };
+            let mut next = Generation {
+                number: own.generation.number + 1,
+                token: random::u64(),
+                ..own.generation
+            };
             change(&mut next);
 
             // The token is durable first, so that this repo knows its own write after a crash.
@@ -148,31 +182,59 @@ impl Tiers {
             self.catalog.set_ownership(bucket, &own).await?;
 
             let is_written = if is_conditional {
-                bucket.put_if(OWNER, format::encode_owner(next), stored.version).await?
+                bucket
+                    .put_if(OWNER, format::encode_owner(next), stored.version)
+                    .await?
             } else {
                 bucket.put(OWNER, format::encode_owner(next)).await?;
                 self.read_owner(bucket).await?.generation == Some(next)
             };
             if is_written {
                 self.has_written.store(true, Ordering::Relaxed);
-                return self.catalog.set_ownership(bucket, &Ownership { generation: next, ..own }).await;
+                return self
+                    .catalog
+                    .set_ownership(
+                        bucket,
+                        &Ownership {
+                            generation: next,
+                            ..own
+                        },
+                    )
+                    .await;
             }
         }
 
-        Err(StoreError::tier(Kind::Busy, format!("{}/{OWNER} does not keep what is written; try again", bucket.url())))
+        Err(StoreError::tier(
+            Kind::Busy,
+            format!(
+                "{}/{OWNER} does not keep what is written; try again",
+                bucket.url()
+            ),
+        ))
     }
 
     /// Records whether the server at the tier's current address honours conditional writes.
     pub(super) async fn test_conditions(&self, bucket: &Bucket) -> Result<()> {
         let conditional_writes = Some(bucket.honours_conditions().await?);
-        self.catalog.set_ownership(bucket, &Ownership { conditional_writes, ..self.catalog.ownership(bucket)? }).await
+        self.catalog
+            .set_ownership(
+                bucket,
+                &Ownership {
+                    conditional_writes,
+                    ..self.catalog.ownership(bucket)?
+                },
+            )
+            .await
     }
 
     /// Has the server copy this repo's packs to a new folder, which the repo owns. The old folder stays as it is. After
     /// an interruption, the next call continues.
     pub(super) async fn move_to_new_folder(&self, old: &Bucket) -> Result<Arc<Bucket>> {
         let mut own = self.catalog.ownership(old)?;
-        let begun = own.next_folder.take().filter(|(_, repo)| *repo == self.folder_id);
+        let begun = own
+            .next_folder
+            .take()
+            .filter(|(_, repo)| *repo == self.folder_id);
         let folder = begun.map_or_else(|| self.new_folder_name(), |(folder, _)| folder);
         own.next_folder = Some((folder.clone(), self.folder_id.clone()));
         self.catalog.set_ownership(old, &own).await?;
@@ -181,17 +243,25 @@ impl Tiers {
         let sources = old.objects(&old.folder).await?;
         let copied = new.objects(&new.folder).await?;
         let mut packs = self.catalog.complete_packs(old);
-        packs.retain(|(id, _)| sources.contains_key(&car_name(*id)) && !copied.contains_key(&car_name(*id)));
+        packs.retain(|(id, _)| {
+            sources.contains_key(&car_name(*id)) && !copied.contains_key(&car_name(*id))
+        });
 
         let target = &*new;
-        let copies = stream::iter(packs).map(Ok).try_for_each_concurrent(CONCURRENT_COPIES, |(id, pack)| async move {
-            let index = pack.index.name(id);
-            unless_damaged(target.copy(&old.folder, &index, &index).await)?;
-            target.copy(&old.folder, &car_name(id), &car_name(id)).await
-        });
+        let copies = stream::iter(packs).map(Ok).try_for_each_concurrent(
+            CONCURRENT_COPIES,
+            |(id, pack)| async move {
+                let index = pack.index.name(id);
+                unless_damaged(target.copy(&old.folder, &index, &index).await)?;
+                target.copy(&old.folder, &car_name(id), &car_name(id)).await
+            },
+        );
         copies.await?;
 
-        let ownership = Ownership { conditional_writes: own.conditional_writes, ..Ownership::default() };
+        let ownership = Ownership {
+            conditional_writes: own.conditional_writes,
+            ..Ownership::default()
+        };
         self.catalog.forget_etags(old).await?;
         self.catalog.set_ownership(&new, &ownership).await?;
         self.catalog.set_owner(&new, self.folder_id.clone()).await?;

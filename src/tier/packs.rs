@@ -33,7 +33,12 @@ pub(super) enum Car<'a> {
 impl Tiers {
     /// Moves one pack of blocks from the disk to a tier, and takes them off the front of `cids`. The disk regains
     /// their space by compaction.
-    pub async fn archive_pack(&self, tier: Option<&str>, cids: &mut &[Cid], moved: &mut Amount) -> Result<()> {
+    pub async fn archive_pack(
+        &self,
+        tier: Option<&str>,
+        cids: &mut &[Cid],
+        moved: &mut Amount,
+    ) -> Result<()> {
         let _work = self.work.lock().await;
         let bucket = self.catalog.bucket(tier)?;
         let pack = self.build(cids, false).await?;
@@ -42,7 +47,8 @@ impl Tiers {
         }
 
         if !self.catalog.ownership(&bucket)?.generation.is_list_outdated {
-            self.advance_with(&bucket, &|next| next.is_list_outdated = true).await?;
+            self.advance_with(&bucket, &|next| next.is_list_outdated = true)
+                .await?;
         }
         let stored = self.store(&bucket, pack).await;
         self.note_move();
@@ -52,7 +58,12 @@ impl Tiers {
     }
 
     /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay where they are.
-    pub(super) async fn pack(&self, bucket: &Bucket, cids: &mut &[Cid], archived: bool) -> Result<Vec<ArchivedBlock>> {
+    pub(super) async fn pack(
+        &self,
+        bucket: &Bucket,
+        cids: &mut &[Cid],
+        archived: bool,
+    ) -> Result<Vec<ArchivedBlock>> {
         self.check_owner(bucket)?;
         let pack = self.build(cids, archived).await?;
         self.store(bucket, pack).await
@@ -78,7 +89,8 @@ impl Tiers {
 
     async fn store(&self, bucket: &Bucket, pack: NewPack) -> Result<Vec<ArchivedBlock>> {
         if !pack.stubs.is_empty() {
-            self.upload(bucket, Car::Built(pack.car), &pack.stubs).await?;
+            self.upload(bucket, Car::Built(pack.car), &pack.stubs)
+                .await?;
             self.blocks().replace_by_stubs(&pack.stubs).await?;
             self.advance(bucket).await?;
         }
@@ -86,8 +98,15 @@ impl Tiers {
     }
 
     /// Creates the pack that `stubs` list in their order. Only when it has returned may they be written.
-    pub(super) async fn upload(&self, bucket: &Bucket, car: Car<'_>, stubs: &[ArchivedBlock]) -> Result<()> {
-        let Some(id) = stubs.first().map(|stub| stub.at.pack) else { return Ok(()) };
+    pub(super) async fn upload(
+        &self,
+        bucket: &Bucket,
+        car: Car<'_>,
+        stubs: &[ArchivedBlock],
+    ) -> Result<()> {
+        let Some(id) = stubs.first().map(|stub| stub.at.pack) else {
+            return Ok(());
+        };
         self.read_owner(bucket).await?;
         // A bucket that refuses deletions has its alert, and still takes uploads.
         let _ = self.purge(bucket).await;
@@ -105,24 +124,56 @@ impl Tiers {
 
         match car {
             Car::Built(car) => bucket.put(&car_name(id), car.into()).await?,
-            Car::Copied { folder, pack } => bucket.copy(folder, &car_name(pack), &car_name(id)).await?,
+            Car::Copied { folder, pack } => {
+                bucket.copy(folder, &car_name(pack), &car_name(id)).await?
+            }
         }
         let etag = bucket.confirm(&car_name(id), row.bytes).await?.etag;
-        bucket.put(&row.index.name(id), format::encode_index(stubs)).await?;
-        self.catalog.set_packs(vec![(id, Pack { is_complete: true, etag, ..row })]).await
+        bucket
+            .put(&row.index.name(id), format::encode_index(stubs))
+            .await?;
+        self.catalog
+            .set_packs(vec![(
+                id,
+                Pack {
+                    is_complete: true,
+                    etag,
+                    ..row
+                },
+            )])
+            .await
     }
 
     /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`. Lost ones are skipped.
-    pub async fn restore(&self, cids: Vec<Cid>, moved: &mut Amount, left: &mut HashSet<u64>) -> Result<()> {
+    pub async fn restore(
+        &self,
+        cids: Vec<Cid>,
+        moved: &mut Amount,
+        left: &mut HashSet<u64>,
+    ) -> Result<()> {
         let load = |cid: Cid| async move {
-            let Some(pack) = self.blocks().pack_of(&cid).await? else { return Ok(None) };
-            Result::<_>::Ok(self.blocks().load_or_cached(&cid).await?.map(|block| (pack, block)))
+            let Some(pack) = self.blocks().pack_of(&cid).await? else {
+                return Ok(None);
+            };
+            Result::<_>::Ok(
+                self.blocks()
+                    .load_or_cached(&cid)
+                    .await?
+                    .map(|block| (pack, block)),
+            )
         };
-        let mut loaded = stream::iter(cids).map(load).buffered(READ_AHEAD).boxed().try_chunks(READ_AHEAD);
+        let mut loaded = stream::iter(cids)
+            .map(load)
+            .buffered(READ_AHEAD)
+            .boxed()
+            .try_chunks(READ_AHEAD);
         while let Some(some) = loaded.next().await {
-            let (packs, blocks): (Vec<_>, Vec<_>) = some.map_err(|error| error.1)?.into_iter().flatten().unzip();
+            let (packs, blocks): (Vec<_>, Vec<_>) =
+                some.map_err(|error| error.1)?.into_iter().flatten().unzip();
             left.extend(packs);
-            blocks.iter().for_each(|new| moved.count(new.block.data().len() as u32));
+            blocks
+                .iter()
+                .for_each(|new| moved.count(new.block.data().len() as u32));
             self.blocks().restore(blocks).await?;
             self.note_move();
         }
@@ -144,7 +195,13 @@ impl Tiers {
         if sparse.is_empty() {
             return Ok(());
         }
-        let live = Vec::from_iter(self.blocks().census(sparse.clone()).await?.listed.into_values());
+        let live = Vec::from_iter(
+            self.blocks()
+                .census(sparse.clone())
+                .await?
+                .listed
+                .into_values(),
+        );
         let mut rest = &live[..];
         while !rest.is_empty() {
             self.pack(bucket, &mut rest, true).await?;
@@ -153,14 +210,32 @@ impl Tiers {
     }
 
     /// Deletes the packs without stubs, and returns sparse ones.
-    pub(super) async fn delete_unused(&self, bucket: &Bucket, only: Option<&HashSet<u64>>) -> Result<HashSet<u64>> {
+    pub(super) async fn delete_unused(
+        &self,
+        bucket: &Bucket,
+        only: Option<&HashSet<u64>>,
+    ) -> Result<HashSet<u64>> {
         let mut packs = self.catalog.complete_packs(bucket);
         packs.retain(|(id, _)| only.is_none_or(|only| only.contains(id)));
-        let census = if packs.is_empty() { Default::default() } else { self.blocks().census(HashSet::new()).await? };
+        let census = if packs.is_empty() {
+            Default::default()
+        } else {
+            self.blocks().census(HashSet::new()).await?
+        };
         let (mut sparse, mut repacked) = (HashSet::new(), 0);
         for (id, pack) in packs {
             match census.live.get(&id) {
-                None => self.catalog.set_packs(vec![(id, Pack { is_complete: false, ..pack })]).await?,
+                None => {
+                    self.catalog
+                        .set_packs(vec![(
+                            id,
+                            Pack {
+                                is_complete: false,
+                                ..pack
+                            },
+                        )])
+                        .await?
+                }
                 // A check moves what is intact of these.
                 Some(_) if self.catalog.damage(id).is_some() => {}
                 Some(live) if live.bytes * 2 < pack.data_bytes && repacked < MAX_REPACKED => {
@@ -177,7 +252,9 @@ impl Tiers {
     /// Deletes the objects of incomplete packs. Every deletion of a pack passes through here.
     pub(super) async fn purge(&self, bucket: &Bucket) -> Result<()> {
         self.check_owner(bucket)?;
-        let mut incomplete = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && !pack.is_complete);
+        let mut incomplete = self
+            .catalog
+            .packs(&|pack| pack.tier == bucket.spec.name && !pack.is_complete);
         if incomplete.is_empty() {
             return Ok(());
         }

@@ -40,10 +40,15 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Sends no request.
-    pub fn new(spec: &TierSpec, options: &TierOptions, requests: Arc<AtomicU64>) -> Result<Clients> {
+    pub fn new(
+        spec: &TierSpec,
+        options: &TierOptions,
+        requests: Arc<AtomicU64>,
+    ) -> Result<Clients> {
         let (bucket, _) = spec.parse()?;
-        Clients::build(spec, bucket, options, requests)
-            .map_err(|error| StoreError::tier(Kind::Invalid, format!("the tier {}: {error}", spec.name)))
+        Clients::build(spec, bucket, options, requests).map_err(|error| {
+            StoreError::tier(Kind::Invalid, format!("the tier {}: {error}", spec.name))
+        })
     }
 
     fn build(
@@ -67,18 +72,27 @@ impl Clients {
             // Without a provider the library would ask its default metadata address.
             .with_credentials(credentials::provider(spec, options))
             .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() })
+            .with_retry(RetryConfig {
+                max_retries: MAX_RETRIES,
+                retry_timeout: RETRY_TIMEOUT,
+                ..Default::default()
+            })
             .with_http_connector(transport);
         if let Some(endpoint) = &spec.endpoint {
             builder = builder.with_endpoint(match spec.virtual_hosts {
-                true => endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1),
+                true => endpoint
+                    .trim_end_matches('/')
+                    .replacen("://", &format!("://{bucket}."), 1),
                 false => endpoint.clone(),
             });
         }
         if spec.checksums {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
-        for (key, value) in [("server_side_encryption", &spec.sse), ("sse_kms_key_id", &spec.sse_kms_key)] {
+        for (key, value) in [
+            ("server_side_encryption", &spec.sse),
+            ("sse_kms_key_id", &spec.sse_kms_key),
+        ] {
             if let Some(value) = value {
                 builder = builder.with_config(key.parse()?, value);
             }
@@ -89,8 +103,14 @@ impl Clients {
         if let Some(class) = &spec.storage_class {
             headers.insert(STORAGE_CLASS, class.parse()?);
         }
-        let for_packs = builder.clone().with_client_options(ClientOptions::new().with_default_headers(headers));
-        Ok(Clients { store: builder.build()?, pack_store: for_packs.build()?, versioned })
+        let for_packs = builder
+            .clone()
+            .with_client_options(ClientOptions::new().with_default_headers(headers));
+        Ok(Clients {
+            store: builder.build()?,
+            pack_store: for_packs.build()?,
+            versioned,
+        })
     }
 }
 
@@ -104,34 +124,62 @@ pub(super) async fn negotiate(
     options: &TierOptions,
     requests: &Arc<AtomicU64>,
 ) -> Result<TierSpec> {
-    let mut spec = spawn_blocking(move || with_defaults(spec, known.as_ref())).await.map_err(|_| StoreError::Closed)?;
+    let mut spec = spawn_blocking(move || with_defaults(spec, known.as_ref()))
+        .await
+        .map_err(|_| StoreError::Closed)?;
     let (_, prefix) = spec.parse()?;
-    let probe: Path = prefix.parts().chain([folder.into(), "probe".into()]).collect();
+    let probe: Path = prefix
+        .parts()
+        .chain([folder.into(), "probe".into()])
+        .collect();
 
     // Object Lock needs checksums, and some servers refuse them.
     spec.checksums = true;
     spec.versioned = false;
     let mut clients = Clients::new(&spec, options, requests.clone())?;
     let mut written = clients.pack_store.put(&probe, "?".into()).await;
-    if matches!(written.as_ref().err().and_then(failure::status), Some(400 | 403 | 501)) {
+    if matches!(
+        written.as_ref().err().and_then(failure::status),
+        Some(400 | 403 | 501)
+    ) {
         spec.checksums = false;
         clients = Clients::new(&spec, options, requests.clone())?;
         written = clients.pack_store.put(&probe, "?".into()).await.or(written);
     }
     let written = written.map_err(|error| failed(&spec, &error))?;
 
-    let read = clients.store.get(&probe).await.map(|found| found.extensions);
+    let read = clients
+        .store
+        .get(&probe)
+        .await
+        .map(|found| found.extensions);
     // The bucket's own probe reports a refused deletion.
     let _ = clients.store.delete(&probe).await;
     spec.versioned = clients.versioned.load(Ordering::Relaxed);
     let read = read.map_err(|error| failed(&spec, &error))?;
 
     // Servers ignore headers that they do not know.
-    if spec.sse.is_some() && !written.extensions.get::<StoredAs>().is_some_and(|stored| stored.is_encrypted) {
-        return Err(refusal(&spec, Kind::Invalid, "ignores server-side encryption; pass --sse none to do without"));
+    if spec.sse.is_some()
+        && !written
+            .extensions
+            .get::<StoredAs>()
+            .is_some_and(|stored| stored.is_encrypted)
+    {
+        return Err(refusal(
+            &spec,
+            Kind::Invalid,
+            "ignores server-side encryption; pass --sse none to do without",
+        ));
     }
-    let class = read.get::<StoredAs>().and_then(|stored| stored.class.as_deref()).unwrap_or("STANDARD");
-    if spec.storage_class.as_ref().is_some_and(|wanted| !wanted.eq_ignore_ascii_case(class)) {
+    let class = read
+        .get::<StoredAs>()
+        .and_then(|stored| stored.class.as_deref())
+        .unwrap_or("STANDARD");
+    if spec
+        .storage_class
+        .as_ref()
+        .is_some_and(|wanted| !wanted.eq_ignore_ascii_case(class))
+    {
         return Err(refusal(
             &spec,
             Kind::Invalid,
@@ -153,10 +201,11 @@ fn with_defaults(mut spec: TierSpec, known: Option<&TierSpec>) -> TierSpec {
     }
 
     if spec.region.is_none() {
-        spec.region = match known.filter(|known| known.endpoint == spec.endpoint && known.url == spec.url) {
-            Some(known) => known.region.clone(),
-            None => credentials::default_region(&spec),
-        };
+        spec.region =
+            match known.filter(|known| known.endpoint == spec.endpoint && known.url == spec.url) {
+                Some(known) => known.region.clone(),
+                None => credentials::default_region(&spec),
+            };
     }
     spec
 }
@@ -167,5 +216,8 @@ fn failed(spec: &TierSpec, error: &object_store::Error) -> StoreError {
 }
 
 fn refusal(spec: &TierSpec, kind: Kind, reason: &str) -> StoreError {
-    StoreError::tier(kind, format!("the tier {} ({}) {reason}", spec.name, spec.url))
+    StoreError::tier(
+        kind,
+        format!("the tier {} ({}) {reason}", spec.name, spec.url),
+    )
 }

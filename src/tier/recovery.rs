@@ -47,17 +47,25 @@ impl Tiers {
         mut branches: BTreeMap<String, Vec<Cid>>,
         complete_at: Option<u64>,
     ) -> Result<()> {
-        let list = spawn_blocking(move || format::encode_pins(pins)).await.map_err(|_| StoreError::Closed)?;
+        let list = spawn_blocking(move || format::encode_pins(pins))
+            .await
+            .map_err(|_| StoreError::Closed)?;
 
         let _work = self.work.lock().await;
         let mut result = Ok(());
         for bucket in self.buckets_with_lists() {
-            let Some(cids) = branches.remove(&bucket.spec.name) else { continue };
+            let Some(cids) = branches.remove(&bucket.spec.name) else {
+                continue;
+            };
 
             // The list is of use without the copies too. The old list needs the old ones.
             let uploaded = self.upload_branches(&bucket, cids).await;
             let is_complete = uploaded.is_ok() && complete_at == Some(self.moves());
-            match self.save_list(&bucket, &list, is_complete).await.and(uploaded) {
+            match self
+                .save_list(&bucket, &list, is_complete)
+                .await
+                .and(uploaded)
+            {
                 // A bucket that refuses deletions has its alert.
                 Ok(unneeded) => _ = self.delete_branches(&bucket, unneeded).await,
                 Err(error) => result = Err(error),
@@ -70,19 +78,29 @@ impl Tiers {
     pub fn needs_list(&self) -> bool {
         self.buckets_with_lists().iter().any(|bucket| {
             matches!(self.catalog.saved_pins(bucket), Ok(None))
-                || self.catalog.branch_objects(bucket).is_ok_and(|objects| objects.values().any(Option::is_none))
-                || self.catalog.ownership(bucket).is_ok_and(|own| own.generation.is_list_outdated)
+                || self
+                    .catalog
+                    .branch_objects(bucket)
+                    .is_ok_and(|objects| objects.values().any(Option::is_none))
+                || self
+                    .catalog
+                    .ownership(bucket)
+                    .is_ok_and(|own| own.generation.is_list_outdated)
         })
     }
 
     /// The tiers that have content, and that this repo may change.
     pub fn with_lists(&self) -> Vec<String> {
-        self.buckets_with_lists().iter().map(|bucket| bucket.spec.name.clone()).collect()
+        self.buckets_with_lists()
+            .iter()
+            .map(|bucket| bucket.spec.name.clone())
+            .collect()
     }
 
     fn buckets_with_lists(&self) -> Vec<Arc<Bucket>> {
         let mut buckets = self.catalog.buckets();
-        buckets.retain(|bucket| self.catalog.has_content(bucket) && self.check_owner(bucket).is_ok());
+        buckets
+            .retain(|bucket| self.catalog.has_content(bucket) && self.check_owner(bucket).is_ok());
         buckets
     }
 
@@ -97,18 +115,24 @@ impl Tiers {
 
             // After a crash the bucket may have either list.
             self.catalog.set_saved_pins(bucket, None).await?;
-            self.advance_with(bucket, &|next| next.list = format::fingerprint(list)).await?;
+            self.advance_with(bucket, &|next| next.list = format::fingerprint(list))
+                .await?;
             if !bucket.put_if(PINS, list.clone(), expected).await?
-                && unless_damaged(bucket.get(&bucket.folder, PINS, None).await)?.as_ref() != Some(list)
+                && unless_damaged(bucket.get(&bucket.folder, PINS, None).await)?.as_ref()
+                    != Some(list)
             {
-                let message = format!("{}/{PINS} was changed by another writer; try again", bucket.url());
+                let message = format!(
+                    "{}/{PINS} was changed by another writer; try again",
+                    bucket.url()
+                );
                 return Err(StoreError::tier(Kind::Busy, message));
             }
             self.catalog.set_saved_pins(bucket, digest).await?;
         }
 
         if is_complete && self.catalog.ownership(bucket)?.generation.is_list_outdated {
-            self.advance_with(bucket, &|next| next.is_list_outdated = false).await?;
+            self.advance_with(bucket, &|next| next.is_list_outdated = false)
+                .await?;
         }
         Ok(())
     }
@@ -137,7 +161,10 @@ impl Tiers {
             listing: bucket.objects(&folder).await?,
             bucket: &bucket,
             on_block,
-            adopted: Adopted { folder, ..Adopted::default() },
+            adopted: Adopted {
+                folder,
+                ..Adopted::default()
+            },
         };
         adoption.take_packs().await?;
         adoption.take_branches().await?;
@@ -153,7 +180,9 @@ impl Tiers {
         let bucket = self.catalog.bucket(Some(tier))?;
         self.read_owner(&bucket).await?;
 
-        if self.check_owner(&bucket).is_err() && from.is_none_or(|from| bucket.folder.starts_with(from)) {
+        if self.check_owner(&bucket).is_err()
+            && from.is_none_or(|from| bucket.folder.starts_with(from))
+        {
             self.move_to_new_folder(&bucket).await?;
             return Ok(bucket.folder.clone());
         }
@@ -173,33 +202,55 @@ struct Adoption<'a> {
 impl Adoption<'_> {
     async fn take_list(&mut self) -> Result<()> {
         let folder = &self.adopted.folder;
-        let owner = unless_damaged(self.bucket.get(folder, OWNER, Some(0..MAX_OWNER_BYTES)).await)?;
+        let owner = unless_damaged(
+            self.bucket
+                .get(folder, OWNER, Some(0..MAX_OWNER_BYTES))
+                .await,
+        )?;
         let list = unless_damaged(self.bucket.get(folder, PINS, None).await)?;
 
         match list.as_deref().and_then(format::decode_pins) {
             Some(pins) => self.adopted.pins = pins,
-            None => self.adopted.damaged.push(format!("the list of pins, {folder}/{PINS}, is missing or damaged")),
+            None => self.adopted.damaged.push(format!(
+                "the list of pins, {folder}/{PINS}, is missing or damaged"
+            )),
         }
 
         // Earlier releases wrote no generation.
         let generation = owner.and_then(|owner| format::decode_owner(&owner));
-        self.adopted.is_list_outdated = generation.map_or(self.adopted.pins.is_empty(), |found| found.is_list_outdated);
-        let fingerprints = generation.and_then(|found| found.list).zip(list.as_deref().and_then(format::fingerprint));
-        self.adopted.is_list_replaced = fingerprints.is_some_and(|(latest, stored)| latest != stored);
+        self.adopted.is_list_outdated =
+            generation.map_or(self.adopted.pins.is_empty(), |found| found.is_list_outdated);
+        let fingerprints = generation
+            .and_then(|found| found.list)
+            .zip(list.as_deref().and_then(format::fingerprint));
+        self.adopted.is_list_replaced =
+            fingerprints.is_some_and(|(latest, stored)| latest != stored);
         Ok(())
     }
 
     /// Stores the copies of blocks with links on the disk. The pins that need a damaged one are incomplete.
     async fn take_branches(&mut self) -> Result<()> {
         let blocks = self.tiers.blocks();
-        let names: Vec<String> = self.listing.keys().filter(|name| name.ends_with(LINKS)).cloned().collect();
+        let names: Vec<String> = self
+            .listing
+            .keys()
+            .filter(|name| name.ends_with(LINKS))
+            .cloned()
+            .collect();
 
         for name in names {
-            let Some(car) = unless_damaged(self.bucket.get(&self.adopted.folder, &name, None).await)? else { continue };
-            let (mut lacking, _) =
-                spawn_blocking(move || format::read_car(car)).await.map_err(|_| StoreError::Closed)?;
+            let Some(car) =
+                unless_damaged(self.bucket.get(&self.adopted.folder, &name, None).await)?
+            else {
+                continue;
+            };
+            let (mut lacking, _) = spawn_blocking(move || format::read_car(car))
+                .await
+                .map_err(|_| StoreError::Closed)?;
             lacking.retain(|found| blocks.claim(found.block.cid()).is_none());
-            lacking.iter().for_each(|found| self.adopted.added.count(found.block.data().len() as u32));
+            lacking
+                .iter()
+                .for_each(|found| self.adopted.added.count(found.block.data().len() as u32));
 
             // A put that waited for space would wait for the lock `work`.
             blocks.put_needed(lacking).await?;
@@ -208,16 +259,33 @@ impl Adoption<'_> {
     }
 
     async fn take_packs(&mut self) -> Result<()> {
-        let indexes = self.bucket.objects(&format!("{}/{INDEXES}", self.adopted.folder)).await?;
-        let stored: BTreeSet<u64> = self.listing.keys().filter_map(|name| format::pack_of_car(name)).collect();
-        let indexed: BTreeSet<u64> =
-            self.listing.keys().chain(indexes.keys()).filter_map(|name| format::pack_of_index(name)).collect();
+        let indexes = self
+            .bucket
+            .objects(&format!("{}/{INDEXES}", self.adopted.folder))
+            .await?;
+        let stored: BTreeSet<u64> = self
+            .listing
+            .keys()
+            .filter_map(|name| format::pack_of_car(name))
+            .collect();
+        let indexed: BTreeSet<u64> = self
+            .listing
+            .keys()
+            .chain(indexes.keys())
+            .filter_map(|name| format::pack_of_index(name))
+            .collect();
 
         // Missing packs come last: they are no loss if others have their blocks.
-        let packs: Vec<u64> = stored.iter().chain(indexed.difference(&stored)).copied().collect();
+        let packs: Vec<u64> = stored
+            .iter()
+            .chain(indexed.difference(&stored))
+            .copied()
+            .collect();
         for pack in packs {
             match self.take_pack(pack).await {
-                Err(error) if error.kind() == Kind::Corrupt => self.adopted.damaged.push(error.to_string()),
+                Err(error) if error.kind() == Kind::Corrupt => {
+                    self.adopted.damaged.push(error.to_string())
+                }
                 taken => taken?,
             }
         }
@@ -228,35 +296,60 @@ impl Adoption<'_> {
         let blocks = self.tiers.blocks();
         let name = IndexPlace::of(pack, |name| self.listing.contains_key(name)).name(pack);
         let index = unless_damaged(self.bucket.get(&self.adopted.folder, &name, None).await)?;
-        let Some(stubs) = index.and_then(|index| format::decode_index(&index, random::u64())) else {
+        let Some(stubs) = index.and_then(|index| format::decode_index(&index, random::u64()))
+        else {
             return self.take_by_reading(pack, None).await;
         };
 
         stubs.iter().for_each(|stub| (self.on_block)(&stub.cid));
-        let lacking: Vec<_> = stubs.iter().filter(|stub| blocks.claim(&stub.cid).is_none()).cloned().collect();
+        let lacking: Vec<_> = stubs
+            .iter()
+            .filter(|stub| blocks.claim(&stub.cid).is_none())
+            .cloned()
+            .collect();
         if lacking.is_empty() {
             return Ok(());
         }
 
         // A block that this node has found damaged may have come from this very object.
-        let has_its_size =
-            self.listing.get(&car_name(pack)).is_some_and(|found| found.bytes == format::car_bytes(&stubs));
+        let has_its_size = self
+            .listing
+            .get(&car_name(pack))
+            .is_some_and(|found| found.bytes == format::car_bytes(&stubs));
         if !has_its_size || lacking.iter().any(|stub| blocks.is_broken(&stub.cid)) {
             return self.take_by_reading(pack, Some(lacking)).await;
         }
 
-        self.tiers.upload(self.bucket, Car::Copied { folder: &self.adopted.folder, pack }, &stubs).await?;
+        self.tiers
+            .upload(
+                self.bucket,
+                Car::Copied {
+                    folder: &self.adopted.folder,
+                    pack,
+                },
+                &stubs,
+            )
+            .await?;
         self.put_stubs(&lacking).await
     }
 
     /// Downloads a pack, and archives its intact blocks anew: the `wanted` ones, or without an index all.
-    async fn take_by_reading(&mut self, pack: u64, wanted: Option<Vec<ArchivedBlock>>) -> Result<()> {
-        let car = self.bucket.get(&self.adopted.folder, &car_name(pack), None).await?;
+    async fn take_by_reading(
+        &mut self,
+        pack: u64,
+        wanted: Option<Vec<ArchivedBlock>>,
+    ) -> Result<()> {
+        let car = self
+            .bucket
+            .get(&self.adopted.folder, &car_name(pack), None)
+            .await?;
         let extract = move || match wanted {
             Some(stubs) => intact_of(&car, stubs),
             None => format::read_car(car),
         };
-        let (intact, is_whole) = spawn_blocking(extract).await.map_err(|_| StoreError::Closed)?;
+        let (intact, is_whole) = spawn_blocking(extract)
+            .await
+            .map_err(|_| StoreError::Closed)?;
 
         let mut new = NewPack::new(random::u64());
         for found in intact {
@@ -266,21 +359,29 @@ impl Adoption<'_> {
             }
         }
         if !new.stubs.is_empty() {
-            self.tiers.upload(self.bucket, Car::Built(new.car), &new.stubs).await?;
+            self.tiers
+                .upload(self.bucket, Car::Built(new.car), &new.stubs)
+                .await?;
             self.put_stubs(&new.stubs).await?;
         }
 
         if !is_whole {
             let object = format!("{}/{}", self.adopted.folder, car_name(pack));
-            self.adopted.damaged.push(format!("the object {object} is damaged; its intact blocks were recovered"));
+            self.adopted.damaged.push(format!(
+                "the object {object} is damaged; its intact blocks were recovered"
+            ));
         }
         Ok(())
     }
 
     async fn put_stubs(&mut self, stubs: &[ArchivedBlock]) -> Result<()> {
         self.tiers.blocks().put_stubs(stubs).await?;
-        stubs.iter().for_each(|stub| self.adopted.added.count(stub.size));
-        self.tiers.advance_with(self.bucket, &|next| next.is_list_outdated = true).await
+        stubs
+            .iter()
+            .for_each(|stub| self.adopted.added.count(stub.size));
+        self.tiers
+            .advance_with(self.bucket, &|next| next.is_list_outdated = true)
+            .await
     }
 }
 
@@ -288,7 +389,10 @@ impl Adoption<'_> {
 fn intact_of(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool) {
     let count = stubs.len();
     let read = |stub: ArchivedBlock| {
-        Some(LinkedBlock { block: format::block_at(car, stub.cid, stub.at.offset, stub.size)?, links: stub.links })
+        Some(LinkedBlock {
+            block: format::block_at(car, stub.cid, stub.at.offset, stub.size)?,
+            links: stub.links,
+        })
     };
 
     let intact: Vec<_> = stubs.into_iter().filter_map(read).collect();
@@ -298,17 +402,27 @@ fn intact_of(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool)
 
 async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
     let mut all = bucket.folders().await?;
-    all.retain(|folder| folder.split_once('-').is_some_and(|(peer, _)| id_text::decode::<PeerId>(peer).is_ok()));
-    let fits = |folder: &&String| from.map_or(**folder != bucket.folder, |from| folder.starts_with(from));
+    all.retain(|folder| {
+        folder
+            .split_once('-')
+            .is_some_and(|(peer, _)| id_text::decode::<PeerId>(peer).is_ok())
+    });
+    let fits =
+        |folder: &&String| from.map_or(**folder != bucket.folder, |from| folder.starts_with(from));
     let url = &bucket.spec.url;
     match Vec::from_iter(all.iter().filter(fits))[..] {
         [only] => Ok(only.clone()),
-        _ if all.is_empty() => {
-            Err(StoreError::tier(Kind::NotFound, format!("no node has archived to {url}; check the prefix")))
-        }
+        _ if all.is_empty() => Err(StoreError::tier(
+            Kind::NotFound,
+            format!("no node has archived to {url}; check the prefix"),
+        )),
         _ => Err(StoreError::tier(
             Kind::Invalid,
-            format!("name one of the folders in {url} by --from: {}; this node's is {}", all.join(", "), bucket.folder),
+            format!(
+                "name one of the folders in {url} by --from: {}; this node's is {}",
+                all.join(", "),
+                bucket.folder
+            ),
         )),
     }
 }

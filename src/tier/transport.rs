@@ -17,7 +17,8 @@ use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{Method, StatusCode, body::Frame, header::CONTENT_LENGTH, http::response::Parts};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use tokio::sync::Notify;
 
@@ -77,7 +78,11 @@ impl HttpService for Transport {
         if head.status.is_success() {
             self.observe(&mut head);
             // The library resumes a download, but gives up when the body of a listing or a copy breaks.
-            let body = if is_download { body } else { body.bytes().await?.into() };
+            let body = if is_download {
+                body
+            } else {
+                body.bytes().await?.into()
+            };
             return Ok(HttpResponse::from_parts(head, body));
         }
 
@@ -96,32 +101,54 @@ impl HttpService for Transport {
 impl Transport {
     pub fn new(options: &TierOptions, proxy: Option<&str>) -> Result<Transport, Box<dyn Error>> {
         let proxy = proxy.map(str::parse).transpose()?;
-        let client =
-            Client::new(ClientOptions { ca_file: options.ca_file.clone(), proxy, ..ClientOptions::default() })?;
-        Ok(Transport { client, requests: Arc::default(), region: None, versioned: Arc::default() })
+        let client = Client::new(ClientOptions {
+            ca_file: options.ca_file.clone(),
+            proxy,
+            ..ClientOptions::default()
+        })?;
+        Ok(Transport {
+            client,
+            requests: Arc::default(),
+            region: None,
+            versioned: Arc::default(),
+        })
     }
 
     fn observe(&self, head: &mut Parts) {
         // A version ID alone proves nothing: Garage sends one. With versioning suspended, the marker's is "null".
-        if header(head, "x-amz-delete-marker") == Some("true") && header(head, "x-amz-version-id") != Some("null") {
+        if header(head, "x-amz-delete-marker") == Some("true")
+            && header(head, "x-amz-version-id") != Some("null")
+        {
             self.versioned.store(true, Ordering::Relaxed);
         }
 
         let is_encrypted = header(head, "x-amz-server-side-encryption").is_some();
         let class = header(head, STORAGE_CLASS).map(str::to_owned);
-        head.extensions.insert(StoredAs { is_encrypted, class });
+        head.extensions.insert(StoredAs {
+            is_encrypted,
+            class,
+        });
     }
 
     fn wrong_region(&self, head: &Parts, body: &str) -> Option<WrongRegion> {
         // Servers name their region in unrelated errors too. The response to HEAD has no code.
         let is_about_region = match element(body, "Code") {
-            Some("AuthorizationHeaderMalformed" | "IllegalLocationConstraintException" | "InvalidRegion") => true,
+            Some(
+                "AuthorizationHeaderMalformed"
+                | "IllegalLocationConstraintException"
+                | "InvalidRegion",
+            ) => true,
             Some(_) => head.status.is_redirection(),
             None => head.status.is_redirection() || head.status == StatusCode::BAD_REQUEST,
         };
         let used = self.region.as_deref()?;
-        let right = header(head, "x-amz-bucket-region").filter(|name| is_word(name)).or(element(body, "Region"))?;
-        (is_about_region && right != used).then(|| WrongRegion { used: used.into(), right: right.into() })
+        let right = header(head, "x-amz-bucket-region")
+            .filter(|name| is_word(name))
+            .or(element(body, "Region"))?;
+        (is_about_region && right != used).then(|| WrongRegion {
+            used: used.into(),
+            right: right.into(),
+        })
     }
 
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -136,14 +163,21 @@ impl Transport {
             sent.notify_one();
             frame
         };
-        let mut sending = pin!(self.client.send(request.map(|body| Body::new(body.map_frame(watch)))));
+        let mut sending = pin!(
+            self.client
+                .send(request.map(|body| Body::new(body.map_frame(watch))))
+        );
         let response = loop {
             tokio::select! {
                 response = &mut sending => break response.map_err(transient)?,
                 moved = tokio::time::timeout(SILENCE, progress.notified()) => moved.map_err(|_| silent())?,
             }
         };
-        let limit = if response.status().is_success() { MAX_BODY_BYTES } else { MAX_ERROR_BYTES };
+        let limit = if response.status().is_success() {
+            MAX_BODY_BYTES
+        } else {
+            MAX_ERROR_BYTES
+        };
         Ok(response.map(|body| guarded(body, limit)))
     }
 }
@@ -160,19 +194,30 @@ pub(super) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
 
 /// The body, which fails when it stalls or passes `limit` bytes.
 fn guarded(body: Body, limit: usize) -> HttpResponseBody {
-    let frames = stream::try_unfold((body.into_data_stream(), limit), |(mut pieces, left)| async move {
-        let Some(piece) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(|_| silent())? else {
-            return Ok::<_, HttpError>(None);
-        };
-        let piece = piece.map_err(transient)?;
-        let too_long = || HttpError::new_boxed(HttpErrorKind::Decode, "the response is too long".into());
-        let left = left.checked_sub(piece.len()).ok_or_else(too_long)?;
-        Ok(Some((Frame::data(piece), (pieces, left))))
-    });
+    let frames = stream::try_unfold(
+        (body.into_data_stream(), limit),
+        |(mut pieces, left)| async move {
+            let Some(piece) = tokio::time::timeout(SILENCE, pieces.next())
+                .await
+                .map_err(|_| silent())?
+            else {
+                return Ok::<_, HttpError>(None);
+            };
+            let piece = piece.map_err(transient)?;
+            let too_long =
+                || HttpError::new_boxed(HttpErrorKind::Decode, "the response is too long".into());
+            let left = left.checked_sub(piece.len()).ok_or_else(too_long)?;
+            Ok(Some((Frame::data(piece), (pieces, left))))
+        },
+    );
     // The lock only makes the stream `Sync`.
     let mut frames = Mutex::new(frames.boxed());
-    let frames =
-        stream::poll_fn(move |cx| frames.get_mut().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx));
+    let frames = stream::poll_fn(move |cx| {
+        frames
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+            .poll_next_unpin(cx)
+    });
     HttpResponseBody::new(StreamBody::new(frames))
 }
 

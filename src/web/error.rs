@@ -23,7 +23,10 @@ pub(crate) enum WebError {
 
 impl WebError {
     pub(super) fn file(path: &Path, reason: impl ToString) -> Self {
-        WebError::File { path: path.to_owned(), reason: reason.to_string() }
+        WebError::File {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -38,5 +41,8 @@ impl HasKind for WebError {
 
 /// The message of the innermost error; hyper's outer ones only name a phase.
 pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
-    std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error).to_string()
+    std::iter::successors(Some(error), |&error| error.source())
+        .last()
+        .unwrap_or(error)
+        .to_string()
 }

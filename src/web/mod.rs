@@ -21,7 +21,9 @@ pub(crate) use axum::{
 };
 pub(crate) use client::{Client, ClientOptions, IpFilter};
 pub(crate) use error::WebError;
-pub(crate) use server::{Acceptor, Connection, Handler, Listener, Remote, Server, ServerOptions, Tls, handler};
+pub(crate) use server::{
+    Acceptor, Connection, Handler, Listener, Remote, Server, ServerOptions, Tls, handler,
+};
 
 /// rustls is built with two providers, so each configuration names one.
 fn crypto() -> Arc<CryptoProvider> {

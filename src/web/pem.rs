@@ -17,15 +17,23 @@ fn read(path: &Path) -> Result<Vec<u8>, WebError> {
     if text.len() as u64 > MAX_FILE_BYTES {
         return Err(WebError::file(path, "it has over 4 MiB"));
     }
-    Ok(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).to_vec())
+    Ok(text
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(&text)
+        .to_vec())
 }
 
 /// The certificates of a file, at least one.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, WebError> {
     match CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => Err(WebError::file(path, "it has no certificate in PEM format")),
+        Ok(found) if found.is_empty() => {
+            Err(WebError::file(path, "it has no certificate in PEM format"))
+        }
         Ok(found) => Ok(found),
-        Err(_) => Err(WebError::file(path, "a PEM section in it is damaged or cut off")),
+        Err(_) => Err(WebError::file(
+            path,
+            "a PEM section in it is damaged or cut off",
+        )),
     }
 }
 

@@ -48,10 +48,19 @@ impl InputTask {
         match self {
             InputTask::Fetch => {
                 content.fetch(&input).await?;
-                Ok(TaskResult { cid: Some(input), bytes: 0 })
+                Ok(TaskResult {
+                    cid: Some(input),
+                    bytes: 0,
+                })
             }
             InputTask::Pin => {
-                content.pin(&input, PinKind::Recursive, context.params.get("name").cloned()).await?;
+                content
+                    .pin(
+                        &input,
+                        PinKind::Recursive,
+                        context.params.get("name").cloned(),
+                    )
+                    .await?;
                 Ok(TaskResult::default())
             }
             InputTask::Verify => {
@@ -61,21 +70,37 @@ impl InputTask {
                 }
                 let checked = content.check_dags(vec![input]).try_next().await?;
                 let bad = checked.into_iter().flat_map(|checked| checked.bad);
-                let bad: Vec<_> = bad.map(|(cid, reason)| json!({"cid": cid.to_string(), "reason": reason})).collect();
-                context.output(format!("{}\n", json!({"ok": bad.is_empty(), "bad": bad}))).await
+                let bad: Vec<_> = bad
+                    .map(|(cid, reason)| json!({"cid": cid.to_string(), "reason": reason}))
+                    .collect();
+                context
+                    .output(format!("{}\n", json!({"ok": bad.is_empty(), "bad": bad})))
+                    .await
             }
             InputTask::Hash => {
                 fetch_if_small(content, input).await?;
                 context.output_stream(hashes(content.walk(input))).await
             }
             InputTask::DagStat => {
-                let totals = content.dag_stat(vec![input]).try_fold(None, async |_, totals| Ok(Some(totals))).await?;
-                let (blocks, bytes) = totals.map_or((0, 0), |totals| (totals.unique_blocks, totals.unique_bytes));
-                context.output(format!("{}\n", json!({"blocks": blocks, "bytes": bytes}))).await
+                let totals = content
+                    .dag_stat(vec![input])
+                    .try_fold(None, async |_, totals| Ok(Some(totals)))
+                    .await?;
+                let (blocks, bytes) =
+                    totals.map_or((0, 0), |totals| (totals.unique_blocks, totals.unique_bytes));
+                context
+                    .output(format!("{}\n", json!({"blocks": blocks, "bytes": bytes})))
+                    .await
             }
             InputTask::CarExport => {
                 fetch_if_small(content, input).await?;
-                context.output_stream(content.export(input, ExportOptions::default()).map_err(io::Error::other)).await
+                context
+                    .output_stream(
+                        content
+                            .export(input, ExportOptions::default())
+                            .map_err(io::Error::other),
+                    )
+                    .await
             }
         }
     }
@@ -83,7 +108,9 @@ impl InputTask {
 
 /// Fetches an input before its output is begun, unless it would take much of the free space.
 async fn fetch_if_small(content: &Content, input: Cid) -> Result<(), ContentError> {
-    let bytes = Box::pin(content.node_stat(&input.into())).await?.cumulative_size;
+    let bytes = Box::pin(content.node_stat(&input.into()))
+        .await?
+        .cumulative_size;
     if bytes.is_none_or(|bytes| bytes <= content.repo().blocks().free_bytes() / 8) {
         content.fetch(&input).await?;
     }
@@ -93,8 +120,11 @@ async fn fetch_if_small(content: &Content, input: Cid) -> Result<(), ContentErro
 impl TaskHandler for InputTask {
     fn version(&self) -> Option<String> {
         // The others read or change what the worker stores.
-        matches!(self, InputTask::Hash | InputTask::DagStat | InputTask::CarExport)
-            .then(|| super::handler::BUILT_IN.into())
+        matches!(
+            self,
+            InputTask::Hash | InputTask::DagStat | InputTask::CarExport
+        )
+        .then(|| super::handler::BUILT_IN.into())
     }
 
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
@@ -121,7 +151,9 @@ fn hashes(
                     }
                     continue;
                 }
-                Some(TreeEvent::File { path, .. }) => Some((path.join(&b'/'), Context::new(&SHA256))),
+                Some(TreeEvent::File { path, .. }) => {
+                    Some((path.join(&b'/'), Context::new(&SHA256)))
+                }
                 Some(_) => None,
                 None if open.is_none() => return Ok(None),
                 None => None,
@@ -142,7 +174,10 @@ fn line(path: &[u8], hash: &[u8]) -> Bytes {
         path => path,
     };
     let mut out = Vec::with_capacity(path.len() + 70);
-    if path.iter().any(|byte| matches!(byte, b'\\' | b'\n' | b'\r')) {
+    if path
+        .iter()
+        .any(|byte| matches!(byte, b'\\' | b'\n' | b'\r'))
+    {
         out.push(b'\\');
     }
     out.extend_from_slice(data_encoding::HEXLOWER.encode(hash).as_bytes());
@@ -163,6 +198,9 @@ fn line(path: &[u8], hash: &[u8]) -> Bytes {
 mod tests {
     #[test]
     fn a_file_named_like_the_standard_input_gets_a_path() {
-        assert_eq!([&b""[..], b"-"].map(|path| super::line(path, &[1])), ["01  -\n", "01  ./-\n"]);
+        assert_eq!(
+            [&b""[..], b"-"].map(|path| super::line(path, &[1])),
+            ["01  -\n", "01  ./-\n"]
+        );
     }
 }

@@ -23,13 +23,18 @@ pub(crate) struct Bundle {
 impl Bundle {
     pub async fn read(content: &Content, root: Cid) -> Result<Self, WorkError> {
         let invalid = |why: String| {
-            WorkError::failed(format!("the folder {root} is not a bundle, as 'ipfs-kit job pack' makes them: {why}"))
+            WorkError::failed(format!(
+                "the folder {root} is not a bundle, as 'ipfs-kit job pack' makes them: {why}"
+            ))
         };
 
         let links = content.directory_links(root).boxed().await?;
-        let mut entries: BTreeMap<String, Cid> =
-            links.iter().map(|link| (String::from_utf8_lossy(&link.name).into_owned(), link.cid)).collect();
-        let (Some(manifest), Some(files)) = (entries.remove(MANIFEST), entries.remove(FILES)) else {
+        let mut entries: BTreeMap<String, Cid> = links
+            .iter()
+            .map(|link| (String::from_utf8_lossy(&link.name).into_owned(), link.cid))
+            .collect();
+        let (Some(manifest), Some(files)) = (entries.remove(MANIFEST), entries.remove(FILES))
+        else {
             return Err(invalid(format!("it lacks {MANIFEST} or {FILES}/")));
         };
 
@@ -38,13 +43,24 @@ impl Bundle {
         while let Some(event) = events.try_next().await? {
             match event {
                 TreeEvent::File { .. } | TreeEvent::Attributes(_) => {}
-                TreeEvent::Data(bytes) if json.len() + bytes.len() <= MAX_MANIFEST_BYTES => json.extend(bytes),
-                _ => return Err(invalid(format!("{MANIFEST} is not a file of at most 64 KiB"))),
+                TreeEvent::Data(bytes) if json.len() + bytes.len() <= MAX_MANIFEST_BYTES => {
+                    json.extend(bytes)
+                }
+                _ => {
+                    return Err(invalid(format!(
+                        "{MANIFEST} is not a file of at most 64 KiB"
+                    )));
+                }
             }
         }
 
         let manifest = Manifest::parse(&json).map_err(invalid)?;
         let needs = manifest.needs(entries.keys()).map_err(invalid)?;
-        Ok(Bundle { manifest, files, environments: entries, needs })
+        Ok(Bundle {
+            manifest,
+            files,
+            environments: entries,
+            needs,
+        })
     }
 }

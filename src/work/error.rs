@@ -61,14 +61,19 @@ pub enum WorkError {
 impl WorkError {
     /// A permanent failure of a handler: another attempt would fail too.
     pub fn failed(message: impl Into<String>) -> Self {
-        WorkError::Failed { message: message.into(), retryable: false }
+        WorkError::Failed {
+            message: message.into(),
+            retryable: false,
+        }
     }
 
     /// Whether another attempt, maybe on another worker, may succeed.
     pub fn retryable(&self) -> bool {
         match self {
             WorkError::UnknownKind { .. } | WorkError::Stopped | WorkError::Unsuited { .. } => true,
-            WorkError::NoInput { .. } | WorkError::Crashed { .. } | WorkError::NotAllowed { .. } => false,
+            WorkError::NoInput { .. }
+            | WorkError::Crashed { .. }
+            | WorkError::NotAllowed { .. } => false,
             // An invalid DAG fails on every worker; a disk error does not.
             WorkError::Content(ContentError::Dag(_)) => false,
             WorkError::Content(error) => error.kind() != Kind::Invalid,
@@ -84,7 +89,9 @@ impl HasKind for WorkError {
             WorkError::Stopped => Kind::Busy,
             WorkError::Content(error) => error.kind(),
             WorkError::NotAllowed { .. } => Kind::Denied,
-            WorkError::Failed { .. } | WorkError::Crashed { .. } | WorkError::Unsuited { .. } => Kind::Bug,
+            WorkError::Failed { .. } | WorkError::Crashed { .. } | WorkError::Unsuited { .. } => {
+                Kind::Bug
+            }
         }
     }
 }

@@ -61,7 +61,11 @@ pub struct TaskContext {
 impl TaskContext {
     /// Leaves it to the runner to sync and hold the result, which it does after it has freed the attempt's slot.
     pub(super) fn without_syncs(self) -> Self {
-        TaskContext { content: self.content.without_syncs(), owner: None, ..self }
+        TaskContext {
+            content: self.content.without_syncs(),
+            owner: None,
+            ..self
+        }
     }
 
     /// Awaits work that needs no blocks, and before which none were added. Otherwise no block that this node stores
@@ -80,7 +84,9 @@ impl TaskContext {
 
     /// The input's root, or [`WorkError::NoInput`].
     pub fn input(&self) -> Result<Cid, WorkError> {
-        self.input.ok_or_else(|| WorkError::NoInput { kind: self.kind.clone() })
+        self.input.ok_or_else(|| WorkError::NoInput {
+            kind: self.kind.clone(),
+        })
     }
 
     /// Adds a line to what `task logs` shows of this attempt. Nothing is printed on a full disk.
@@ -88,7 +94,9 @@ impl TaskContext {
         let (printer, mut line) = (self.printed.clone(), line.into());
         let (repo, task, fence) = (self.content.repo().dir().to_owned(), self.task, self.fence);
         line.push('\n');
-        let writing = crate::base::spawn_blocking(move || printer.print(&repo, &task, &fence, line.as_bytes()));
+        let writing = crate::base::spawn_blocking(move || {
+            printer.print(&repo, &task, &fence, line.as_bytes())
+        });
         if let Ok(Err(error)) = writing.await {
             tracing::debug!(task = %self.task, %error, "a handler's output cannot be written");
         }
@@ -96,7 +104,8 @@ impl TaskContext {
 
     /// Adds one file as the output; when this returns it is durable and held for this attempt.
     pub async fn output(&self, bytes: impl Into<Bytes>) -> Result<TaskResult, WorkError> {
-        self.output_stream(futures::stream::iter([Ok(bytes.into())])).await
+        self.output_stream(futures::stream::iter([Ok(bytes.into())]))
+            .await
     }
 
     /// As [`TaskContext::output`], for a file that need not fit into memory.
@@ -104,14 +113,28 @@ impl TaskContext {
         &self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<TaskResult, WorkError> {
-        let options = AddOptions { pin: false, hold: self.owner.clone(), ..AddOptions::default() };
+        let options = AddOptions {
+            pin: false,
+            hold: self.owner.clone(),
+            ..AddOptions::default()
+        };
         // Offline, because the runner announces the result.
-        let added = self.content.offline().add_stream(pieces, options).await.map_err(|error| match error {
-            // Built-in kinds make their output while they read the input, whose errors decide about another attempt.
-            ContentError::Input(source) => source.downcast().unwrap_or_else(ContentError::Input),
-            error => error,
-        })?;
-        Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
+        let added = self
+            .content
+            .offline()
+            .add_stream(pieces, options)
+            .await
+            .map_err(|error| match error {
+                // Built-in kinds make their output while they read the input, whose errors decide about another attempt.
+                ContentError::Input(source) => {
+                    source.downcast().unwrap_or_else(ContentError::Input)
+                }
+                error => error,
+            })?;
+        Ok(TaskResult {
+            cid: Some(added.cid),
+            bytes: added.size,
+        })
     }
 }
 
@@ -203,7 +226,9 @@ impl Registry {
 
     pub(super) fn program(&self, kind: &str) -> Option<ProcessHandler> {
         let programs = self.programs()?;
-        programs.get(kind).or_else(|| programs.withheld(kind).filter(|_| self.is_for_owner))
+        programs
+            .get(kind)
+            .or_else(|| programs.withheld(kind).filter(|_| self.is_for_owner))
     }
 
     /// The handler of a kind.
@@ -213,14 +238,23 @@ impl Registry {
         }
         self.handlers.get(kind).cloned().ok_or_else(|| {
             let known = self.kinds().join(", ");
-            WorkError::UnknownKind { kind: kind.chars().take(64).collect(), known }
+            WorkError::UnknownKind {
+                kind: kind.chars().take(64).collect(),
+                known,
+            }
         })
     }
 
     /// The names of all kinds, sorted.
     pub fn kinds(&self) -> Vec<String> {
         let programs = self.programs.iter().flat_map(|programs| programs.kinds());
-        self.handlers.keys().cloned().chain(programs).collect::<BTreeSet<_>>().into_iter().collect()
+        self.handlers
+            .keys()
+            .cloned()
+            .chain(programs)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect()
     }
 }
 

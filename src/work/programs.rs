@@ -50,11 +50,25 @@ pub(crate) struct Programs {
 
 impl Programs {
     /// The handlers of `settings`, which `search` has found. It blocks while it hashes their programs.
-    pub fn new(settings: &Settings, search: Search, repo: PathBuf) -> Result<Arc<Self>, ConfigError> {
+    pub fn new(
+        settings: &Settings,
+        search: Search,
+        repo: PathBuf,
+    ) -> Result<Arc<Self>, ConfigError> {
         // A file that appears in the working or home folder may come from a download, or from a task.
-        let search = Search { named: settings.file.clone(), here: repo.clone(), home: None, ..search };
-        let programs =
-            Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default(), cache: Arc::default() };
+        let search = Search {
+            named: settings.file.clone(),
+            here: repo.clone(),
+            home: None,
+            ..search
+        };
+        let programs = Programs {
+            search,
+            repo,
+            stamps: Mutex::default(),
+            loaded: Mutex::default(),
+            cache: Arc::default(),
+        };
         programs.adopt(settings)?;
         Ok(Arc::new(programs))
     }
@@ -64,7 +78,10 @@ impl Programs {
     }
 
     fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
-        let (shared, mut tables) = (settings.task_programs(&Config::new(&self.repo))?, settings.handler_tables()?);
+        let (shared, mut tables) = (
+            settings.task_programs(&Config::new(&self.repo))?,
+            settings.handler_tables()?,
+        );
         let authors = settings.program_authors();
         let command = vec![super::process::SENT_PROGRAM.into()];
         tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
@@ -79,7 +96,10 @@ impl Programs {
                 disk: table.disk.unwrap_or(shared.disk),
             };
             let new = ProcessHandler::from_table(table, limits, private.clone());
-            let handler = self.get(&kind).filter(|old| old.has_settings_of(&new)).unwrap_or(new);
+            let handler = self
+                .get(&kind)
+                .filter(|old| old.has_settings_of(&new))
+                .unwrap_or(new);
             // `notes` reports the error.
             let _ = handler.refresh_version();
             if kind == SENT_KIND && !authors.is_empty() {
@@ -88,13 +108,28 @@ impl Programs {
             handlers.insert(kind, handler);
         }
         self.cache.set_limit(settings.task_cache());
-        let withheld = if authors.is_empty() { handlers.remove(SENT_KIND) } else { None };
-        *self.loaded() = Loaded { handlers, withheld, authors, error: None };
+        let withheld = if authors.is_empty() {
+            handlers.remove(SENT_KIND)
+        } else {
+            None
+        };
+        *self.loaded() = Loaded {
+            handlers,
+            withheld,
+            authors,
+            error: None,
+        };
         Ok(())
     }
 
     fn current_stamps(&self) -> Vec<Option<Stamp>> {
-        let stamp = |path: &PathBuf| path.metadata().ok().filter(|found| found.is_file()).as_ref().map(Stamp::of);
+        let stamp = |path: &PathBuf| {
+            path.metadata()
+                .ok()
+                .filter(|found| found.is_file())
+                .as_ref()
+                .map(Stamp::of)
+        };
         self.search.candidates().iter().map(stamp).collect()
     }
 
@@ -108,7 +143,9 @@ impl Programs {
         }
         *stamps = current;
         let settings = Settings::load(&self.search, &|name| std::env::var(name).ok());
-        let Err(error) = settings.and_then(|settings| self.adopt(&settings)) else { return true };
+        let Err(error) = settings.and_then(|settings| self.adopt(&settings)) else {
+            return true;
+        };
         tracing::warn!("the task handlers stay as they were: {error}");
         self.loaded().error = Some(error.to_string());
         false
@@ -117,7 +154,9 @@ impl Programs {
     /// As [`Programs::reload_now`], on another thread.
     pub(super) async fn reload(self: &Arc<Self>) -> bool {
         let programs = self.clone();
-        spawn_blocking(move || programs.reload_now()).await.unwrap_or(false)
+        spawn_blocking(move || programs.reload_now())
+            .await
+            .unwrap_or(false)
     }
 
     pub(super) fn get(&self, kind: &str) -> Option<ProcessHandler> {
@@ -130,7 +169,11 @@ impl Programs {
 
     pub(super) fn end_idle_supervisors(&self) {
         let loaded = self.loaded();
-        loaded.handlers.values().chain(&loaded.withheld).for_each(ProcessHandler::end_idle_supervisors);
+        loaded
+            .handlers
+            .values()
+            .chain(&loaded.withheld)
+            .for_each(ProcessHandler::end_idle_supervisors);
     }
 
     pub(super) fn kinds(&self) -> Vec<String> {
@@ -140,31 +183,55 @@ impl Programs {
     /// The entries among the kinds of the member `own` that announce authors, slots and what bundles need.
     pub(super) fn features(&self, own: PeerId) -> Vec<String> {
         let loaded = self.loaded();
-        let authors = loaded.authors.iter().filter_map(|author| match author.as_str() {
-            "any" => Some(ANY_AUTHOR.into()),
-            "self" => Some(handlers::author_feature(own)),
-            peer => id_text::decode(peer).ok().map(handlers::author_feature),
-        });
-        let slots =
-            loaded.handlers.iter().filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
-        let python = loaded.handlers.get(SENT_KIND).and_then(ProcessHandler::python);
+        let authors = loaded
+            .authors
+            .iter()
+            .filter_map(|author| match author.as_str() {
+                "any" => Some(ANY_AUTHOR.into()),
+                "self" => Some(handlers::author_feature(own)),
+                peer => id_text::decode(peer).ok().map(handlers::author_feature),
+            });
+        let slots = loaded
+            .handlers
+            .iter()
+            .filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
+        let python = loaded
+            .handlers
+            .get(SENT_KIND)
+            .and_then(ProcessHandler::python);
         let features = authors
             .chain([EACH.into(), RUNS_BUNDLES.into()])
             .chain(python.into_iter().flat_map(|python| python.features()));
-        features.map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
+        features
+            .map(|name: String| format!("{FEATURE}{name}"))
+            .chain(slots)
+            .collect()
     }
 
     /// Examines the handlers, of which `parallel` run at once in `memory` bytes. It blocks.
     pub(super) fn notes(&self, parallel: u32, memory: u64) -> Vec<HandlerNote> {
-        let note = |found: String, advice: Option<&str>| HandlerNote { found, advice: advice.map(Into::into) };
+        let note = |found: String, advice: Option<&str>| HandlerNote {
+            found,
+            advice: advice.map(Into::into),
+        };
         let (mut notes, handlers) = (Vec::new(), self.loaded().handlers.clone());
         if let Some(error) = &self.loaded().error {
-            notes.push(note(format!("The changed handlers are not in force: {error}."), Some("Correct the file.")));
+            notes.push(note(
+                format!("The changed handlers are not in force: {error}."),
+                Some("Correct the file."),
+            ));
         }
         let mut limits = Vec::new();
         for (kind, handler) in &handlers {
-            limits.extend(std::iter::repeat_n(handler.memory(), handler.table().slots.unwrap_or(parallel) as usize));
-            let setting = if kind == SENT_KIND { "program_authors" } else { "handlers" };
+            limits.extend(std::iter::repeat_n(
+                handler.memory(),
+                handler.table().slots.unwrap_or(parallel) as usize,
+            ));
+            let setting = if kind == SENT_KIND {
+                "program_authors"
+            } else {
+                "handlers"
+            };
             let see = format!("See the setting tasks.{setting}.");
             notes.push(if let Err(why) = handler.check() {
                 note(format!("All tasks of kind '{kind}' fail on this node: {why}."), Some(&see))
@@ -185,8 +252,11 @@ impl Programs {
         limits.sort_unstable();
         let most: u64 = limits.iter().rev().take(parallel as usize).sum();
         if memory > 0 && most > memory {
-            let found =
-                format!("Tasks may use {} MiB of memory together, but this node has {}.", most >> 20, memory >> 20);
+            let found = format!(
+                "Tasks may use {} MiB of memory together, but this node has {}.",
+                most >> 20,
+                memory >> 20
+            );
             notes.push(note(found, Some("Lower tasks.memory or tasks.parallel.")));
         }
         notes
@@ -196,18 +266,33 @@ impl Programs {
 /// Says what a handler lacks in its sandbox. It blocks.
 fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
     let runs = format!("The handler '{kind}' runs in the sandbox");
-    if let Some(missing) = table.read.iter().chain(&table.write).find(|path| !path.exists()) {
-        let found = format!("{runs}, but the daemon does not find its granted path {}.", missing.display());
-        return HandlerNote { found, advice: Some("Correct the path, or show it to the service or container.".into()) };
+    if let Some(missing) = table
+        .read
+        .iter()
+        .chain(&table.write)
+        .find(|path| !path.exists())
+    {
+        let found = format!(
+            "{runs}, but the daemon does not find its granted path {}.",
+            missing.display()
+        );
+        return HandlerNote {
+            found,
+            advice: Some("Correct the path, or show it to the service or container.".into()),
+        };
     }
 
     if let Err(why) = platform::check_broker() {
-        let found =
-            format!("{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, sends no signals: {why}.");
+        let found = format!(
+            "{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, sends no signals: {why}."
+        );
         return HandlerNote {
             found,
             advice: Some("Run the daemon where nothing else intercepts its system calls.".into()),
         };
     }
-    HandlerNote { found: format!("{runs}."), advice: None }
+    HandlerNote {
+        found: format!("{runs}."),
+        advice: None,
+    }
 }

@@ -26,8 +26,8 @@ use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::S
 use crate::{
     base::{Cid, Codec, PeerId, alongside, time},
     cluster::{
-        Assignment, BoxFuture, ClusterError, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId,
-        TaskOutcome, TaskOutput, TaskSpec,
+        Assignment, BoxFuture, ClusterError, ClusterId, CopyError, DataPlane, Fence, Outcome,
+        SUSPENDED, TaskId, TaskOutcome, TaskOutput, TaskSpec,
         model::{
             handlers::{BYTES, HandlerInfo, Invocation},
             needs::{FEATURE, Feature, Needs},
@@ -37,7 +37,9 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle},
+    content::{
+        CONCURRENT_PINS, Content, ContentError, Copier, Counted, PrefetchBudget, Purpose, Throttle,
+    },
     dag::{parts::Part, pb::PbNode},
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
@@ -82,7 +84,11 @@ fn cluster_owner(task: &TaskId, fence: &Fence) -> Owner {
 impl TaskRunner {
     /// A runner for the kinds of `registry`, with at most `capacity` concurrent attempts (enforced by the leader).
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
-        let (registry, copies, capacity) = (Arc::new(registry), Arc::new(Throttle::unlimited()), capacity.max(1));
+        let (registry, copies, capacity) = (
+            Arc::new(registry),
+            Arc::new(Throttle::unlimited()),
+            capacity.max(1),
+        );
         let here = Arc::new(Semaphore::new(capacity as usize));
         let copier = Arc::new(Copier::new(&content.with_throttle(copies.clone())));
         TaskRunner {
@@ -119,23 +125,58 @@ impl TaskRunner {
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
         let (author, cluster) = (self.peer(), NO_CLUSTER);
-        let (needs, program) = (Needs::of(&params).unwrap_or_default(), self.registry.program(&kind));
-        let cores = needs.amounts().find(|(name, _)| *name == "cores").map_or(1, |(_, cores)| cores);
+        let (needs, program) = (
+            Needs::of(&params).unwrap_or_default(),
+            self.registry.program(&kind),
+        );
+        let cores = needs
+            .amounts()
+            .find(|(name, _)| *name == "cores")
+            .map_or(1, |(_, cores)| cores);
         let slots = cores.clamp(1, self.capacity.into()) as u32;
         let (nonce, not_after_ms, priority) = ([0; 16], u64::MAX, 0);
-        let spec = TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority };
+        let spec = TaskSpec {
+            cluster,
+            author,
+            nonce,
+            kind,
+            input,
+            params,
+            not_after_ms,
+            priority,
+        };
         let prefetch = (self.here.available_permits() == 0).then(|| self.prefetch(&spec));
-        let assignment = Assignment { task, fence: NO_FENCE, spec, cancel: CancellationToken::new() };
+        let assignment = Assignment {
+            task,
+            fence: NO_FENCE,
+            spec,
+            cancel: CancellationToken::new(),
+        };
         let attempt = async {
             let _of_kind = OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
-            let slot = self.here.clone().acquire_many_owned(slots).await.map_err(|_| WorkError::Stopped)?;
-            self.attempt(assignment, &Owner::new(OwnerKind::LocalResult, task), Some(slot)).await
+            let slot = self
+                .here
+                .clone()
+                .acquire_many_owned(slots)
+                .await
+                .map_err(|_| WorkError::Stopped)?;
+            self.attempt(
+                assignment,
+                &Owner::new(OwnerKind::LocalResult, task),
+                Some(slot),
+            )
+            .await
         };
         alongside(attempt, prefetch).await
     }
 
     /// The log of an ended task of [`TaskRunner::run_here`] from `offset` on; `None` if there is none of this attempt.
-    pub(crate) async fn output_here(&self, task: TaskId, attempt: Option<Fence>, offset: u64) -> Option<TaskOutput> {
+    pub(crate) async fn output_here(
+        &self,
+        task: TaskId,
+        attempt: Option<Fence>,
+        offset: u64,
+    ) -> Option<TaskOutput> {
         if attempt.is_some_and(|fence| fence != NO_FENCE) {
             return None;
         }
@@ -144,12 +185,17 @@ impl TaskRunner {
         if output.printed == 0 {
             return None;
         }
-        Some(TaskOutput { fence: Some(NO_FENCE), worker: Some(self.peer()), ..output })
+        Some(TaskOutput {
+            fence: Some(NO_FENCE),
+            worker: Some(self.peer()),
+            ..output
+        })
     }
 
     /// Ends the hold on a result of [`TaskRunner::run_here`].
     pub(crate) async fn release_here(&self, task: &TaskId) {
-        self.release(&Owner::new(OwnerKind::LocalResult, task)).await;
+        self.release(&Owner::new(OwnerKind::LocalResult, task))
+            .await;
     }
 
     /// Ends the holds on all such results of earlier runs of the daemon.
@@ -168,7 +214,10 @@ impl TaskRunner {
     ) -> BoxFuture<'static, TaskOutcome> {
         let runner = self.clone();
         Box::pin(async move {
-            let (owner, kind) = (attempt_owner(&assignment.task, &assignment.fence), assignment.spec.kind.clone());
+            let (owner, kind) = (
+                attempt_owner(&assignment.task, &assignment.fence),
+                assignment.spec.kind.clone(),
+            );
             let ended = runner.attempt(assignment, &owner, slot).await;
             runner.note_end(&kind, &ended, is_retry);
             match ended {
@@ -176,8 +225,15 @@ impl TaskRunner {
                 Err(error) => {
                     runner.release(&owner).await;
                     // Once, in case this worker is the cause.
-                    let again = !is_retry && matches!(error, WorkError::Crashed { .. } | WorkError::NotAllowed { .. });
-                    Outcome::Failure { message: error.to_string(), retryable: again || error.retryable() }
+                    let again = !is_retry
+                        && matches!(
+                            error,
+                            WorkError::Crashed { .. } | WorkError::NotAllowed { .. }
+                        );
+                    Outcome::Failure {
+                        message: error.to_string(),
+                        retryable: again || error.retryable(),
+                    }
                 }
             }
         })
@@ -190,14 +246,23 @@ impl TaskRunner {
         owner: &Owner,
         slot: Option<OwnedSemaphorePermit>,
     ) -> Result<TaskResult, WorkError> {
-        let Assignment { task, fence, mut spec, cancel } = assignment;
+        let Assignment {
+            task,
+            fence,
+            mut spec,
+            cancel,
+        } = assignment;
         let invocation = Invocation::take(&mut spec.params);
         self.admit(&spec.kind, spec.author, &invocation).await?;
         let handler = self.registry.get(&spec.kind)?;
-        spec.input.iter().chain(&invocation.program).for_each(|cid| self.hint_author(cid, &spec));
+        spec.input
+            .iter()
+            .chain(&invocation.program)
+            .for_each(|cid| self.hint_author(cid, &spec));
         let in_job = spec.params.remove(IN_JOB).is_some();
         // The result must not depend on the scheduling.
-        spec.params.retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
+        spec.params
+            .retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
         // These protect from garbage collection: the blocks that it adds or fetches, and its input.
         let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
         let content = self.content_for(&spec);
@@ -218,7 +283,11 @@ impl TaskRunner {
             invocation: invocation.clone(),
             owner: Some(owner.key()),
             printed: process::Printer::default(),
-            cache: self.registry.programs().map(|programs| programs.cache.clone()).unwrap_or_default(),
+            cache: self
+                .registry
+                .programs()
+                .map(|programs| programs.cache.clone())
+                .unwrap_or_default(),
             adding: Arc::downgrade(&adding),
         };
         let run = async move { handler.run(context).await };
@@ -232,20 +301,28 @@ impl TaskRunner {
         }
         // The next attempts run meanwhile, and share the syncs.
         drop(slot);
-        let result = done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
+        let result =
+            done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
         // The program may have been edited while it ran.
         self.check_version(&spec.kind, &invocation).await?;
         if let Some(cid) = &result.cid {
             let repo = self.content.repo();
             let _until_stored = content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
-            if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
+            if !repo
+                .pins()
+                .is_held(owner, cid)
+                .map_err(ContentError::from)?
+            {
                 if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
                     // The result may link to blocks that the handler has only read.
                     Box::pin(content.fetch(cid)).await?;
                 }
                 repo.blocks().sync().await.map_err(ContentError::from)?;
-                repo.pins().hold_for(owner, cid).await.map_err(ContentError::from)?;
+                repo.pins()
+                    .hold_for(owner, cid)
+                    .await
+                    .map_err(ContentError::from)?;
             }
             // Now, so that the record is there when the author gets the outcome.
             if !in_job {
@@ -257,7 +334,11 @@ impl TaskRunner {
 
     /// What a task fetches is reclaimed, unless it runs for this node's own user.
     fn content_for(&self, spec: &TaskSpec) -> Content {
-        self.content.for_purpose(if spec.cluster == NO_CLUSTER { Purpose::User } else { Purpose::Cluster })
+        self.content.for_purpose(if spec.cluster == NO_CLUSTER {
+            Purpose::User
+        } else {
+            Purpose::Cluster
+        })
     }
 
     /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
@@ -268,21 +349,34 @@ impl TaskRunner {
     }
 
     fn suspensions(&self) -> MutexGuard<'_, Suspensions> {
-        self.suspensions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.suspensions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Suspends a kind whose attempts keep failing for reasons of this worker.
     fn note_end(&self, kind: &str, ended: &Result<TaskResult, WorkError>, is_retry: bool) {
         let failed = match ended {
-            Ok(_) | Err(WorkError::Failed { retryable: false, .. }) => false,
+            Ok(_)
+            | Err(WorkError::Failed {
+                retryable: false, ..
+            }) => false,
             // The task may fail everywhere.
-            Err(WorkError::Failed { .. }) if is_retry && !self.suspensions().was_suspended(kind) => return,
+            Err(WorkError::Failed { .. })
+                if is_retry && !self.suspensions().was_suspended(kind) =>
+            {
+                return;
+            }
             Err(WorkError::Failed { .. }) => true,
             // The cause is the task or its input, or the attempt was stopped.
             Err(_) => return,
         };
         if let Some(pause_ms) = self.suspensions().ended(kind, failed, boot_ms()) {
-            let error = ended.as_ref().err().map(ToString::to_string).unwrap_or_default();
+            let error = ended
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+                .unwrap_or_default();
             tracing::warn!(
                 kind,
                 pause_ms,
@@ -327,7 +421,10 @@ impl DataPlane for TaskRunner {
     fn kinds(&self) -> Vec<String> {
         let (suspensions, now) = (self.suspensions(), boot_ms());
         let mut kinds = self.registry.kinds();
-        for kind in kinds.iter_mut().filter(|kind| suspensions.is_suspended(kind, now)) {
+        for kind in kinds
+            .iter_mut()
+            .filter(|kind| suspensions.is_suspended(kind, now))
+        {
             kind.insert(0, SUSPENDED);
         }
         kinds.extend(self.labels.iter().map(|label| format!("{FEATURE}{label}")));
@@ -353,7 +450,12 @@ impl DataPlane for TaskRunner {
                 // Their links have no sizes.
                 _ => return None,
             };
-            Some(links.iter().map(|link| link.tsize).fold(root.len() as u64, u64::saturating_add))
+            Some(
+                links
+                    .iter()
+                    .map(|link| link.tsize)
+                    .fold(root.len() as u64, u64::saturating_add),
+            )
         })
     }
 
@@ -364,13 +466,20 @@ impl DataPlane for TaskRunner {
     fn resume(&self, waiting: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()> {
         let runner = self.clone();
         Box::pin(async move {
-            let waiting: BTreeSet<Owner> = waiting.iter().map(|(task, fence)| attempt_owner(task, fence)).collect();
+            let waiting: BTreeSet<Owner> = waiting
+                .iter()
+                .map(|(task, fence)| attempt_owner(task, fence))
+                .collect();
             match runner.content.repo().pins().holds_of(OwnerKind::Attempt) {
                 Ok(holds) => {
                     let owners = holds.into_iter().map(|hold| hold.owner);
-                    runner.release_all(owners.filter(|owner| !waiting.contains(owner)).collect()).await;
+                    runner
+                        .release_all(owners.filter(|owner| !waiting.contains(owner)).collect())
+                        .await;
                 }
-                Err(error) => tracing::warn!(%error, "the holds of earlier attempts cannot be read"),
+                Err(error) => {
+                    tracing::warn!(%error, "the holds of earlier attempts cannot be read")
+                }
             }
         })
     }
@@ -389,8 +498,14 @@ impl DataPlane for TaskRunner {
     }
 
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
-        let is_read = |_: &Cid| self.registry.get(&spec.kind).is_ok_and(|handler| handler.reads_whole_input());
-        let Some(input) = spec.input.filter(is_read) else { return Box::pin(async {}) };
+        let is_read = |_: &Cid| {
+            self.registry
+                .get(&spec.kind)
+                .is_ok_and(|handler| handler.reads_whole_input())
+        };
+        let Some(input) = spec.input.filter(is_read) else {
+            return Box::pin(async {});
+        };
         self.hint_author(&input, spec);
         let (content, budget) = (self.content_for(spec), self.prefetches.clone());
         Box::pin(async move {
@@ -404,8 +519,16 @@ impl DataPlane for TaskRunner {
         let runner = self.clone();
         Box::pin(async move {
             let (attempt, cluster) = (attempt_owner(&task, &fence), cluster_owner(&task, &fence));
-            let Some(cid) = result else { return runner.release(&attempt).await };
-            if let Err(error) = runner.content.repo().pins().hold_instead(&cluster, &cid, Some(attempt)).await {
+            let Some(cid) = result else {
+                return runner.release(&attempt).await;
+            };
+            if let Err(error) = runner
+                .content
+                .repo()
+                .pins()
+                .hold_instead(&cluster, &cid, Some(attempt))
+                .await
+            {
                 tracing::warn!(%task, %error, "the hold on an accepted output could not be moved to the cluster");
             }
         })
@@ -419,8 +542,20 @@ impl DataPlane for TaskRunner {
         })
     }
 
-    fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
-        Box::pin(process::printed(self.content.repo().dir().to_owned(), task, fence, offset, wait))
+    fn output(
+        &self,
+        task: TaskId,
+        fence: Fence,
+        offset: u64,
+        wait: Duration,
+    ) -> BoxFuture<'static, TaskOutput> {
+        Box::pin(process::printed(
+            self.content.repo().dir().to_owned(),
+            task,
+            fence,
+            offset,
+            wait,
+        ))
     }
 
     fn hint(&self, cid: Cid, holder: PeerId) {
@@ -444,7 +579,10 @@ impl DataPlane for TaskRunner {
         let runner = self.clone();
         Box::pin(async move {
             let copied = runner.copy(Owner::from_key(&owner), cid, quota).await;
-            copied.map_err(|failure| CopyError { full: failure.is_full(), reason: failure.to_string() })
+            copied.map_err(|failure| CopyError {
+                full: failure.is_full(),
+                reason: failure.to_string(),
+            })
         })
     }
 
@@ -467,7 +605,12 @@ impl DataPlane for TaskRunner {
 
     fn cut(&self, node: Cid, part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
         let content = self.content.clone();
-        Box::pin(async move { content.cut(node, part_bytes).await.map_err(|error| error.to_string()) })
+        Box::pin(async move {
+            content
+                .cut(node, part_bytes)
+                .await
+                .map_err(|error| error.to_string())
+        })
     }
 
     fn build_manifest(&self, node: Cid, part: Part) -> BoxFuture<'static, ()> {
@@ -483,7 +626,8 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         let is_unfinished = self.copier.is_unfinished(&cid);
         Box::pin(async move {
-            let is_from_copy = is_unfinished || content.repo().pins().is_leftover(&cid).map_err(storage)?;
+            let is_from_copy =
+                is_unfinished || content.repo().pins().is_leftover(&cid).map_err(storage)?;
             Ok(is_from_copy && !content.has_all_blocks(&cid).await.map_err(storage)?)
         })
     }
@@ -494,7 +638,10 @@ impl DataPlane for TaskRunner {
     }
 
     fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {
-        let counting = self.content.collect().try_fold(0, |count, _| ready(Ok(count + 1)));
+        let counting = self
+            .content
+            .collect()
+            .try_fold(0, |count, _| ready(Ok(count + 1)));
         let content = self.content.clone();
         Box::pin(async move {
             let removed = counting.await.map_err(storage)?;
@@ -525,7 +672,13 @@ impl DataPlane for TaskRunner {
 
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
         let content = self.content.clone();
-        Box::pin(async move { copies(&content, prefix).await.into_iter().map(|(owner, _)| owner).collect() })
+        Box::pin(async move {
+            copies(&content, prefix)
+                .await
+                .into_iter()
+                .map(|(owner, _)| owner)
+                .collect()
+        })
     }
 
     fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
@@ -558,7 +711,12 @@ impl DataPlane for TaskRunner {
             }
 
             let mut holds = content.holds_above(cid).await.ok()?;
-            holds.retain(|hold| matches!(hold.owner.kind, OwnerKind::ClusterCopy | OwnerKind::TaskResult));
+            holds.retain(|hold| {
+                matches!(
+                    hold.owner.kind,
+                    OwnerKind::ClusterCopy | OwnerKind::TaskResult
+                )
+            });
             Some(holds.into_iter().map(|hold| hold.root).collect())
         })
     }

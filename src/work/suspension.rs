@@ -42,12 +42,16 @@ impl Suspensions {
 
     /// Whether a kind has been suspended since it last worked.
     pub fn was_suspended(&self, kind: &str) -> bool {
-        self.kinds.get(kind).is_some_and(|record| record.failures >= FAILURES)
+        self.kinds
+            .get(kind)
+            .is_some_and(|record| record.failures >= FAILURES)
     }
 
     /// Whether a kind is suspended.
     pub fn is_suspended(&self, kind: &str, now_ms: u64) -> bool {
-        self.kinds.get(kind).is_some_and(|record| now_ms < record.until_ms)
+        self.kinds
+            .get(kind)
+            .is_some_and(|record| now_ms < record.until_ms)
     }
 }
 
@@ -64,7 +68,11 @@ mod tests {
         assert_eq!(kinds.ended("a", false, 0), None);
         let pauses: Vec<_> = (0..5).map(|_| kinds.ended("a", true, 0)).collect();
         assert_eq!(pauses, [None, None, None, None, Some(60_000)]);
-        assert!(kinds.is_suspended("a", 59_999) && !kinds.is_suspended("a", 60_000) && !kinds.is_suspended("b", 0));
+        assert!(
+            kinds.is_suspended("a", 59_999)
+                && !kinds.is_suspended("a", 60_000)
+                && !kinds.is_suspended("b", 0)
+        );
         // One more attempt is allowed then.
         assert_eq!(kinds.ended("a", true, 10), None);
         let mut now = 60_000;

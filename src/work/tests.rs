@@ -20,7 +20,10 @@ fn naive(files: &[Vec<u8>]) -> WordCounts {
         files: files.len() as u64,
         bytes: files.iter().map(|f| f.len() as u64).sum(),
         lines: files.iter().flatten().filter(|b| **b == b'\n').count() as u64,
-        words: files.iter().map(|f| f.split(white).filter(|w| !w.is_empty()).count() as u64).sum(),
+        words: files
+            .iter()
+            .map(|f| f.split(white).filter(|w| !w.is_empty()).count() as u64)
+            .sum(),
     }
 }
 
@@ -72,13 +75,20 @@ fn fixture() -> Fixture {
     let content = Content::new(repo, None, None);
     let mut registry = Registry::builtin();
     registry.register("waits", Waits).register("panics", Panics);
-    Fixture { dir, work: TaskRunner::new(content.clone(), registry, 2), content }
+    Fixture {
+        dir,
+        work: TaskRunner::new(content.clone(), registry, 2),
+        content,
+    }
 }
 
 fn assignment(kind: &str, input: Option<Cid>, index: u64) -> Assignment {
     let spec = TaskSpec {
         cluster: ClusterId::of_key(b"a cluster"),
-        author: Keypair::ed25519_from_bytes([1; 32]).unwrap().public().to_peer_id(),
+        author: Keypair::ed25519_from_bytes([1; 32])
+            .unwrap()
+            .public()
+            .to_peer_id(),
         nonce: [7; 16],
         kind: kind.into(),
         input,
@@ -87,11 +97,23 @@ fn assignment(kind: &str, input: Option<Cid>, index: u64) -> Assignment {
         priority: 0,
     };
     let fence = Fence { epoch: 1, index };
-    Assignment { task: spec.id(), fence, spec, cancel: CancellationToken::new() }
+    Assignment {
+        task: spec.id(),
+        fence,
+        spec,
+        cancel: CancellationToken::new(),
+    }
 }
 
 fn owners(content: &Content) -> Vec<String> {
-    content.repo().pins().holds("").unwrap().into_iter().map(|hold| hold.0).collect()
+    content
+        .repo()
+        .pins()
+        .holds("")
+        .unwrap()
+        .into_iter()
+        .map(|hold| hold.0)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,25 +126,55 @@ async fn word_count_output_is_retained_until_released() {
     fs::write(root.join("sub/c"), "").unwrap();
     fs::write(root.join("sub/big"), "word ".repeat(200_000)).unwrap();
     std::os::unix::fs::symlink("a", root.join("link")).unwrap();
-    let options = AddOptions { pin: false, ..AddOptions::default() };
-    let input = fixture.content.add_path(&root, true, options).await.unwrap();
+    let options = AddOptions {
+        pin: false,
+        ..AddOptions::default()
+    };
+    let input = fixture
+        .content
+        .add_path(&root, true, options)
+        .await
+        .unwrap();
     assert!(fixture.work.holds(input.cid).await);
 
     let run = assignment("word-count", Some(input.cid), 5);
     let (task, fence) = (run.task, run.fence);
-    let Outcome::Success { result: Some(cid), bytes } = fixture.work.start(run).await else { panic!("it failed") };
+    let Outcome::Success {
+        result: Some(cid),
+        bytes,
+    } = fixture.work.start(run).await
+    else {
+        panic!("it failed")
+    };
     let json = fixture.content.cat_all(cid, 1000).await.unwrap();
     assert_eq!(json.len() as u64, bytes);
-    assert_eq!(json, "{\"files\":4,\"bytes\":1000024,\"lines\":3,\"words\":200005}\n");
-    assert!(fixture.content.list_pins(PinFilter::Roots).await.unwrap().is_empty(), "held, not pinned");
+    assert_eq!(
+        json,
+        "{\"files\":4,\"bytes\":1000024,\"lines\":3,\"words\":200005}\n"
+    );
+    assert!(
+        fixture
+            .content
+            .list_pins(PinFilter::Roots)
+            .await
+            .unwrap()
+            .is_empty(),
+        "held, not pinned"
+    );
     assert_eq!(owners(&fixture.content), [format!("task:{task}:{fence}")]);
 
     // The refusal of another attempt keeps this hold.
-    fixture.work.refused(task, Fence { epoch: 1, index: 4 }).await;
+    fixture
+        .work
+        .refused(task, Fence { epoch: 1, index: 4 })
+        .await;
     assert_eq!(owners(&fixture.content).len(), 1);
     for _ in 0..2 {
         fixture.work.confirmed(task, fence, Some(cid)).await;
-        assert_eq!(owners(&fixture.content), [format!("cluster:{task}:{fence}")]);
+        assert_eq!(
+            owners(&fixture.content),
+            [format!("cluster:{task}:{fence}")]
+        );
     }
 
     // The output becomes garbage when the cluster deletes the task.
@@ -139,24 +191,41 @@ async fn word_count_output_is_retained_until_released() {
 async fn holds_of_killed_attempts_are_released_on_restart() {
     let fixture = fixture();
     let runs = [5, 6].map(|index| assignment("word-count", None, index));
-    let input = fixture.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
+    let input = fixture
+        .content
+        .add_bytes("a b c", AddOptions::default())
+        .await
+        .unwrap();
     let waiting = (runs[0].task, runs[0].fence);
     for mut run in runs {
         run.spec.input = Some(input.cid);
-        assert!(matches!(fixture.work.start(run).await, Outcome::Success { .. }));
+        assert!(matches!(
+            fixture.work.start(run).await,
+            Outcome::Success { .. }
+        ));
     }
     assert_eq!(owners(&fixture.content).len(), 2);
     fixture.work.resume(vec![waiting]).await;
-    assert_eq!(owners(&fixture.content), [format!("task:{}:{}", waiting.0, waiting.1)]);
+    assert_eq!(
+        owners(&fixture.content),
+        [format!("task:{}:{}", waiting.0, waiting.1)]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_and_stopped_attempts_hold_nothing() {
     let fixture = fixture();
-    let input = fixture.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
+    let input = fixture
+        .content
+        .add_bytes("a b c", AddOptions::default())
+        .await
+        .unwrap();
     let run = assignment("word-count", Some(input.cid), 5);
     let (task, fence) = (run.task, run.fence);
-    assert!(matches!(fixture.work.start(run).await, Outcome::Success { .. }));
+    assert!(matches!(
+        fixture.work.start(run).await,
+        Outcome::Success { .. }
+    ));
     fixture.work.refused(task, fence).await;
     assert!(owners(&fixture.content).is_empty());
 
@@ -172,15 +241,34 @@ async fn refused_and_stopped_attempts_hold_nothing() {
         cancel.cancel();
     };
     let (outcome, ()) = tokio::join!(running, stop);
-    assert!(matches!(outcome, Outcome::Failure { retryable: true, .. }), "{outcome:?}");
+    assert!(
+        matches!(
+            outcome,
+            Outcome::Failure {
+                retryable: true,
+                ..
+            }
+        ),
+        "{outcome:?}"
+    );
     assert!(owners(&fixture.content).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_input_of_a_running_attempt_is_not_collected() {
     let fixture = fixture();
-    let (content, unpinned) = (&fixture.content, AddOptions { pin: false, ..AddOptions::default() });
-    let input = content.add_bytes(vec![7; 1_000_000], unpinned).await.unwrap().cid;
+    let (content, unpinned) = (
+        &fixture.content,
+        AddOptions {
+            pin: false,
+            ..AddOptions::default()
+        },
+    );
+    let input = content
+        .add_bytes(vec![7; 1_000_000], unpinned)
+        .await
+        .unwrap()
+        .cid;
     // It was added long ago.
     drop(content.repo().blocks().collect().unwrap());
     let run = assignment("waits", Some(input), 5);
@@ -201,9 +289,18 @@ async fn the_input_of_a_running_attempt_is_not_collected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_have_a_message_and_a_retryable_flag() {
     let fixture = fixture();
-    let absent = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e".parse().unwrap();
-    let cbor = BlockFormat { codec: Codec::DagCbor, ..BlockFormat::default() };
-    let no_file = fixture.content.block_put(vec![0xa0], cbor, false).await.unwrap();
+    let absent = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
+        .parse()
+        .unwrap();
+    let cbor = BlockFormat {
+        codec: Codec::DagCbor,
+        ..BlockFormat::default()
+    };
+    let no_file = fixture
+        .content
+        .block_put(vec![0xa0], cbor, false)
+        .await
+        .unwrap();
     for (kind, input, words, again) in [
         ("hash", Some(no_file), "codec", false),
         ("word-count", None, "need the CID", false),
@@ -219,10 +316,27 @@ async fn failures_have_a_message_and_a_retryable_flag() {
             other => panic!("{kind}: {other:?}"),
         }
     }
-    assert_eq!(fixture.work.start(assignment("noop", None, 1)).await, Outcome::Success { result: None, bytes: 0 });
+    assert_eq!(
+        fixture.work.start(assignment("noop", None, 1)).await,
+        Outcome::Success {
+            result: None,
+            bytes: 0
+        }
+    );
     assert_eq!(
         fixture.work.kinds(),
-        ["car-export", "dag-stat", "fetch", "hash", "noop", "panics", "pin", "verify", "waits", "word-count"]
+        [
+            "car-export",
+            "dag-stat",
+            "fetch",
+            "hash",
+            "noop",
+            "panics",
+            "pin",
+            "verify",
+            "waits",
+            "word-count"
+        ]
     );
 }
 
@@ -235,27 +349,57 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
     fs::write(root.join("odd\n\\name"), "").unwrap();
     let bytes: Vec<u8> = (0..150_000u32).flat_map(u32::to_be_bytes).collect();
     fs::write(root.join("sub/b"), bytes).unwrap();
-    let options = AddOptions { pin: false, ..AddOptions::default() };
-    let input = fixture.content.add_path(&root, true, options.clone()).await.unwrap();
-    let run = async |kind: &str, input| match fixture.work.start(assignment(kind, Some(input), 1)).await {
+    let options = AddOptions {
+        pin: false,
+        ..AddOptions::default()
+    };
+    let input = fixture
+        .content
+        .add_path(&root, true, options.clone())
+        .await
+        .unwrap();
+    let run = async |kind: &str, input| match fixture
+        .work
+        .start(assignment(kind, Some(input), 1))
+        .await
+    {
         Outcome::Success { result, .. } => result,
         Outcome::Failure { message, .. } => panic!("{kind}: {message}"),
     };
     let read = async |cid: Option<Cid>| {
-        String::from_utf8(fixture.content.cat_all(cid.unwrap(), 1 << 20).await.unwrap().to_vec()).unwrap()
+        String::from_utf8(
+            fixture
+                .content
+                .cat_all(cid.unwrap(), 1 << 20)
+                .await
+                .unwrap()
+                .to_vec(),
+        )
+        .unwrap()
     };
     assert_eq!(run("fetch", input.cid).await, Some(input.cid));
     assert_eq!(run("pin", input.cid).await, None);
     assert!(fixture.content.pinned(&input.cid).unwrap().is_some());
-    assert_eq!(read(run("verify", input.cid).await).await, "{\"bad\":[],\"ok\":true}\n");
-    let stat: serde_json::Value = serde_json::from_str(&read(run("dag-stat", input.cid).await).await).unwrap();
-    assert!(stat["blocks"] == input.blocks && stat["bytes"].as_u64() > Some(600_000), "{stat}");
+    assert_eq!(
+        read(run("verify", input.cid).await).await,
+        "{\"bad\":[],\"ok\":true}\n"
+    );
+    let stat: serde_json::Value =
+        serde_json::from_str(&read(run("dag-stat", input.cid).await).await).unwrap();
+    assert!(
+        stat["blocks"] == input.blocks && stat["bytes"].as_u64() > Some(600_000),
+        "{stat}"
+    );
 
     // The list is what `sha256sum` would write.
     let list = read(run("hash", input.cid).await).await;
     fs::write(fixture.dir.path().join("list"), &list).unwrap();
     let mut check = std::process::Command::new("sha256sum");
-    let checked = check.args(["--check", "--strict", "../list"]).current_dir(&root).output().unwrap();
+    let checked = check
+        .args(["--check", "--strict", "../list"])
+        .current_dir(&root)
+        .output()
+        .unwrap();
     assert!(
         checked.status.success() && list.lines().count() == 3,
         "{list}{}",
@@ -263,15 +407,25 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
     );
     let file = fixture.content.add_bytes("one", options).await.unwrap();
     let hash = "7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed";
-    assert_eq!(read(run("hash", file.cid).await).await, format!("{hash}  -\n"));
+    assert_eq!(
+        read(run("hash", file.cid).await).await,
+        format!("{hash}  -\n")
+    );
 
     let archive = run("car-export", input.cid).await.unwrap();
     let other = self::fixture();
     let bytes = fixture.content.cat_all(archive, 1 << 20).await.unwrap();
     let mut import = other.content.import();
-    import.archive(futures::stream::iter([Ok(bytes)])).await.unwrap();
+    import
+        .archive(futures::stream::iter([Ok(bytes)]))
+        .await
+        .unwrap();
     assert_eq!(import.finish().await.unwrap().0, [input.cid]);
-    let Outcome::Success { result, .. } = other.work.start(assignment("verify", Some(input.cid), 1)).await else {
+    let Outcome::Success { result, .. } = other
+        .work
+        .start(assignment("verify", Some(input.cid), 1))
+        .await
+    else {
         panic!("it failed")
     };
     let report = other.content.cat_all(result.unwrap(), 1_000).await.unwrap();
@@ -282,7 +436,12 @@ struct Unlucky;
 
 impl TaskHandler for Unlucky {
     fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
-        Box::pin(async { Err(WorkError::Failed { message: "the licence server is down".into(), retryable: true }) })
+        Box::pin(async {
+            Err(WorkError::Failed {
+                message: "the licence server is down".into(),
+                retryable: true,
+            })
+        })
     }
 }
 
@@ -290,7 +449,9 @@ impl TaskHandler for Unlucky {
 async fn a_kind_that_keeps_failing_on_this_worker_is_suspended() {
     let fixture = fixture();
     let mut registry = Registry::empty();
-    registry.register("unlucky", Unlucky).register("panics", Panics);
+    registry
+        .register("unlucky", Unlucky)
+        .register("panics", Panics);
     let work = TaskRunner::new(fixture.content.clone(), registry, 1);
     for _ in 0..4 {
         work.start(assignment("unlucky", None, 1)).await;
@@ -305,6 +466,9 @@ async fn a_kind_that_keeps_failing_on_this_worker_is_suspended() {
 #[test]
 fn only_inputs_that_are_read_whole_are_prefetched() {
     let registry = Registry::builtin();
-    let others = registry.kinds().into_iter().filter(|kind| !registry.get(kind).unwrap().reads_whole_input());
+    let others = registry
+        .kinds()
+        .into_iter()
+        .filter(|kind| !registry.get(kind).unwrap().reads_whole_input());
     assert_eq!(others.collect::<Vec<_>>(), ["noop", "verify"]);
 }

@@ -82,10 +82,13 @@ impl TaskHandler for WordCount {
                 match event {
                     TreeEvent::File { .. } => counter.file(),
                     TreeEvent::Data(bytes) => counter.data(&bytes),
-                    TreeEvent::Attributes(_) | TreeEvent::Dir { .. } | TreeEvent::Symlink { .. } => {}
+                    TreeEvent::Attributes(_)
+                    | TreeEvent::Dir { .. }
+                    | TreeEvent::Symlink { .. } => {}
                 }
             }
-            let json = serde_json::to_string(&counter.counts()).map_err(|e| WorkError::failed(e.to_string()))?;
+            let json = serde_json::to_string(&counter.counts())
+                .map_err(|e| WorkError::failed(e.to_string()))?;
             context.output(json + "\n").await
         })
     }

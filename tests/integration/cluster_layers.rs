@@ -27,7 +27,8 @@ fn paths(code: &str) -> Vec<String> {
         } else if c == '{' && word.ends_with("::") {
             prefixes.push(std::mem::take(&mut word));
         } else {
-            found.extend((!word.is_empty()).then(|| prefixes.concat() + &std::mem::take(&mut word)));
+            found
+                .extend((!word.is_empty()).then(|| prefixes.concat() + &std::mem::take(&mut word)));
             prefixes.pop_if(|_| c == '}');
         }
     }
@@ -36,12 +37,18 @@ fn paths(code: &str) -> Vec<String> {
 
 /// The child of `cluster` that a path names, from a module `depth` levels below `cluster`.
 fn target(path: &str, depth: usize) -> Option<&str> {
-    path.strip_prefix("crate::cluster::").or(path.strip_prefix(&"super::".repeat(depth)))?.split("::").next()
+    path.strip_prefix("crate::cluster::")
+        .or(path.strip_prefix(&"super::".repeat(depth)))?
+        .split("::")
+        .next()
 }
 
 /// The files below `dir` without tests, each with a child of `cluster` that it names.
 fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
-    for file in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for file in fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         if file.file_stem().unwrap() == "tests" {
             continue;
         }
@@ -51,7 +58,10 @@ fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
         }
         let text = fs::read_to_string(&file).unwrap();
         let lines = text.lines().take_while(|line| *line != "mod tests {");
-        let code = lines.filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
+        let code = lines
+            .filter(|line| !line.trim_start().starts_with("//"))
+            .collect::<Vec<_>>()
+            .join("\n");
         for path in paths(&code) {
             let name = target(&path, depth + usize::from(!file.ends_with("mod.rs")));
             found.extend(name.map(|name| (file.display().to_string(), name.to_owned())));
@@ -63,24 +73,55 @@ fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
 fn folders_of_the_cluster_import_only_from_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let (layers, dir, mut wrong) = (layers(root), root.join("src/cluster"), Vec::new());
-    assert!(layers.keys().all(|folder| dir.join(folder).is_dir()), "{layers:?}");
+    assert!(
+        layers.keys().all(|folder| dir.join(folder).is_dir()),
+        "{layers:?}"
+    );
     // What is no folder is defined or re-exported by `mod.rs`.
-    let layer = |name: &str| *layers.get(if dir.join(name).is_dir() { name } else { HANDLE }).unwrap_or(&FEATURES);
-    for name in fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()) {
+    let layer = |name: &str| {
+        *layers
+            .get(if dir.join(name).is_dir() {
+                name
+            } else {
+                HANDLE
+            })
+            .unwrap_or(&FEATURES)
+    };
+    for name in fs::read_dir(&dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+    {
         if ["mod.rs", "compat.rs", "fuzz.rs", "tests", HANDLE].contains(&name.as_str()) {
             continue;
         }
-        assert!(dir.join(&name).is_dir(), "src/cluster/{name} belongs into the folder of its feature");
+        assert!(
+            dir.join(&name).is_dir(),
+            "src/cluster/{name} belongs into the folder of its feature"
+        );
         let mut found = Vec::new();
         imports(&dir.join(&name), 1, &mut found);
-        wrong.extend(found.into_iter().filter(|(_, used)| *used != name && layer(used) >= layer(&name)));
+        wrong.extend(
+            found
+                .into_iter()
+                .filter(|(_, used)| *used != name && layer(used) >= layer(&name)),
+        );
     }
-    assert!(wrong.is_empty(), "these files import from their own layer or above: {wrong:#?}");
+    assert!(
+        wrong.is_empty(),
+        "these files import from their own layer or above: {wrong:#?}"
+    );
 }
 
 #[test]
 fn nested_relative_and_inline_paths_are_found() {
-    let found =
-        paths("use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { super::super::tasks::e() }");
-    assert_eq!(found.iter().filter_map(|path| target(path, 2)).collect::<Vec<_>>(), ["pins", "C", "tasks"]);
+    let found = paths(
+        "use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { super::super::tasks::e() }",
+    );
+    assert_eq!(
+        found
+            .iter()
+            .filter_map(|path| target(path, 2))
+            .collect::<Vec<_>>(),
+        ["pins", "C", "tasks"]
+    );
 }

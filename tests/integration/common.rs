@@ -29,11 +29,18 @@ pub fn binary() -> Command {
 /// The binary of another build, with the same environment.
 pub fn program(path: &str) -> Command {
     let mut command = Command::new(path);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {
+    for (name, _) in
+        std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_"))
+    {
         command.env_remove(name);
     }
-    command.env("XDG_CACHE_HOME", Path::new(env!("CARGO_TARGET_TMPDIR")).join("cache"));
-    command.env("IPFS_KIT_CONFIG", "/dev/null").stdin(Stdio::null());
+    command.env(
+        "XDG_CACHE_HOME",
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join("cache"),
+    );
+    command
+        .env("IPFS_KIT_CONFIG", "/dev/null")
+        .stdin(Stdio::null());
     command
 }
 
@@ -72,19 +79,34 @@ impl Daemon {
     pub fn start(repo: &Path, start: &Start) -> Daemon {
         match Self::try_start(repo, start) {
             Ok(daemon) => daemon,
-            Err(output) => panic!("the daemon on {} ended before it was ready:\n{output}", repo.display()),
+            Err(output) => panic!(
+                "the daemon on {} ended before it was ready:\n{output}",
+                repo.display()
+            ),
         }
     }
 
     /// Starts a daemon; returns its output when it ends before being ready.
     pub fn try_start(repo: &Path, start: &Start) -> Result<Daemon, String> {
-        let path = if start.program.is_empty() { binary_path() } else { start.program.to_owned() };
+        let path = if start.program.is_empty() {
+            binary_path()
+        } else {
+            start.program.to_owned()
+        };
         let mut command = program(if start.ulimit.is_empty() { &path } else { "sh" });
         if !start.ulimit.is_empty() {
-            command.args(["-c", &format!(r#"ulimit {} && exec "$0" "$@""#, start.ulimit), &path]);
+            command.args([
+                "-c",
+                &format!(r#"ulimit {} && exec "$0" "$@""#, start.ulimit),
+                &path,
+            ]);
         }
         command.arg("--repo").arg(repo).arg("daemon");
-        let swarm = if start.swarm.is_empty() { "/ip4/127.0.0.1/tcp/0" } else { start.swarm };
+        let swarm = if start.swarm.is_empty() {
+            "/ip4/127.0.0.1/tcp/0"
+        } else {
+            start.swarm
+        };
         command.args(["--api", "127.0.0.1:0", "--swarm", swarm]);
         if !start.namespace.is_empty() {
             command.args(["--dht-namespace", start.namespace]);
@@ -92,7 +114,11 @@ impl Daemon {
         if let Some((address, token, role)) = start.join {
             command.args(["--join", address, "--token", token, "--role", role]);
         }
-        command.args(&start.extra).envs(start.env.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(&start.extra)
+            .envs(start.env.iter().copied())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().expect("the binary starts");
         let (said, log) = mpsc::channel();
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
@@ -134,17 +160,29 @@ impl Daemon {
                 Err(why) => {
                     if why == mpsc::RecvTimeoutError::Disconnected {
                         let status = daemon.child.wait().expect("the child can be waited for");
-                        assert!(!status.success(), "a daemon that was never ready must not end well: {status}");
+                        assert!(
+                            !status.success(),
+                            "a daemon that was never ready must not end well: {status}"
+                        );
                     }
                     let _ = daemon.child.kill();
-                    let stderr = daemon.stderr.take().and_then(|s| s.join().ok()).unwrap_or_default();
+                    let stderr = daemon
+                        .stderr
+                        .take()
+                        .and_then(|s| s.join().ok())
+                        .unwrap_or_default();
                     return Err(stderr);
                 }
             }
         }
         let id = if repo.join("api.sock").exists() {
             // Its port may require a token or TLS.
-            let out = binary().arg("--repo").arg(repo).args(["id", "--format", "json"]).output().unwrap();
+            let out = binary()
+                .arg("--repo")
+                .arg(repo)
+                .args(["id", "--format", "json"])
+                .output()
+                .unwrap();
             serde_json::from_slice(&out.stdout).expect("the socket answers")
         } else {
             daemon.json(&["id"])
@@ -155,19 +193,34 @@ impl Daemon {
 
     /// A dialable address with the peer id.
     pub fn address(&self) -> String {
-        let bare = self.swarm.first().expect("a ready daemon listens somewhere");
-        if bare.contains("/p2p/") { bare.clone() } else { format!("{bare}/p2p/{}", self.peer) }
+        let bare = self
+            .swarm
+            .first()
+            .expect("a ready daemon listens somewhere");
+        if bare.contains("/p2p/") {
+            bare.clone()
+        } else {
+            format!("{bare}/p2p/{}", self.peer)
+        }
     }
 
     /// Runs a command against this daemon.
     pub fn run(&self, args: &[&str]) -> Output {
-        binary().args(["--api-url", &self.api]).args(args).output().expect("the binary runs")
+        binary()
+            .args(["--api-url", &self.api])
+            .args(args)
+            .output()
+            .expect("the binary runs")
     }
 
     /// Runs a command that must succeed; returns its standard output.
     pub fn ok(&self, args: &[&str]) -> Vec<u8> {
         let out = self.run(args);
-        assert!(out.status.success(), "{args:?} failed: {}", String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{args:?} failed: {}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         out.stdout
     }
 
@@ -176,13 +229,18 @@ impl Daemon {
         let mut all = args.to_vec();
         all.extend(["--format", "json"]);
         let out = self.ok(&all);
-        serde_json::from_slice(&out).unwrap_or_else(|e| panic!("{args:?}: {e}: {}", String::from_utf8_lossy(&out)))
+        serde_json::from_slice(&out)
+            .unwrap_or_else(|e| panic!("{args:?}: {e}: {}", String::from_utf8_lossy(&out)))
     }
 
     /// Runs a command that must fail; returns its standard error.
     pub fn fails(&self, args: &[&str]) -> String {
         let out = self.run(args);
-        assert!(!out.status.success(), "{args:?} succeeded: {}", String::from_utf8_lossy(&out.stdout));
+        assert!(
+            !out.status.success(),
+            "{args:?} succeeded: {}",
+            String::from_utf8_lossy(&out.stdout)
+        );
         String::from_utf8_lossy(&out.stderr).into_owned()
     }
 
@@ -196,14 +254,23 @@ impl Daemon {
     }
 
     /// Attaches strace, which delays every sync, or those of `file`, and lists them in `log`, until the daemon dies.
-    pub fn delay_syncs(&self, delay: Duration, file: Option<&Path>, log: &Path) -> Result<Child, String> {
+    pub fn delay_syncs(
+        &self,
+        delay: Duration,
+        file: Option<&Path>,
+        log: &Path,
+    ) -> Result<Child, String> {
         let mut tracer = Command::new("strace");
         let inject = format!("inject=fdatasync:delay_enter={}", delay.as_micros());
-        tracer.args(["-f", "-y", "-e", "trace=fdatasync", "-e", &inject, "-o"]).arg(log);
+        tracer
+            .args(["-f", "-y", "-e", "trace=fdatasync", "-e", &inject, "-o"])
+            .arg(log);
         if let Some(file) = file {
             tracer.arg("-P").arg(file);
         }
-        tracer.args(["-p", &self.child.id().to_string()]).stderr(Stdio::piped());
+        tracer
+            .args(["-p", &self.child.id().to_string()])
+            .stderr(Stdio::piped());
         let mut tracer = tracer.spawn().map_err(|e| e.to_string())?;
         let mut said = String::new();
         let mut lines = BufReader::new(tracer.stderr.take().unwrap());
@@ -220,7 +287,8 @@ impl Daemon {
 
     /// Sends a signal.
     pub fn signal(&self, signal: rustix::process::Signal) {
-        let pid = rustix::process::Pid::from_raw(self.child.id() as i32).expect("a child has a pid");
+        let pid =
+            rustix::process::Pid::from_raw(self.child.id() as i32).expect("a child has a pid");
         rustix::process::kill_process(pid, signal).expect("the child can be signalled");
     }
 
@@ -242,8 +310,15 @@ impl Daemon {
     pub fn stop_for_log(mut self) -> String {
         self.signal(rustix::process::Signal::TERM);
         let status = self.child.wait().expect("the child can be waited for");
-        let stderr = self.stderr.take().and_then(|s| s.join().ok()).unwrap_or_default();
-        assert!(status.success(), "SIGTERM must end a daemon cleanly: {status}\n{stderr}");
+        let stderr = self
+            .stderr
+            .take()
+            .and_then(|s| s.join().ok())
+            .unwrap_or_default();
+        assert!(
+            status.success(),
+            "SIGTERM must end a daemon cleanly: {status}\n{stderr}"
+        );
         stderr
     }
 }
@@ -276,7 +351,11 @@ pub fn within<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited {} s in vain: {what}", limit.as_secs());
+        assert!(
+            Instant::now() < deadline,
+            "waited {} s in vain: {what}",
+            limit.as_secs()
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -284,7 +363,10 @@ pub fn within<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>
 /// Writes to standard error directly: `cargo test` captures the output of passing tests.
 pub fn loudly(text: &str) {
     // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
-    let line = format!("\nLOUD  {}: {text}\n", std::thread::current().name().unwrap_or("a test"));
+    let line = format!(
+        "\nLOUD  {}: {text}\n",
+        std::thread::current().name().unwrap_or("a test")
+    );
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
@@ -294,21 +376,30 @@ pub struct Random(u64);
 impl Random {
     /// Seeded by CRASH_SEED if set. The seed is printed, so that a failure can be reproduced.
     pub fn new() -> Self {
-        let given = std::env::var("CRASH_SEED").ok().and_then(|text| text.parse().ok());
+        let given = std::env::var("CRASH_SEED")
+            .ok()
+            .and_then(|text| text.parse().ok());
         let seed = given.unwrap_or_else(|| u64::from_le_bytes(*uuid().first_chunk().unwrap()));
         println!("CRASH_SEED={seed}");
         Random(seed)
     }
 
     pub fn below(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        self.0 = self
+            .0
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         (self.0 >> 33) % n.max(1)
     }
 }
 
 /// Random bytes from the system.
 fn uuid() -> Vec<u8> {
-    std::fs::read("/proc/sys/kernel/random/uuid").unwrap().into_iter().filter(u8::is_ascii_hexdigit).collect()
+    std::fs::read("/proc/sys/kernel/random/uuid")
+        .unwrap()
+        .into_iter()
+        .filter(u8::is_ascii_hexdigit)
+        .collect()
 }
 
 /// Measures the duration of `run`.
@@ -319,7 +410,12 @@ pub fn timed<T>(run: impl FnOnce() -> T) -> (T, Duration) {
 
 /// The members with a role in a cluster status.
 pub fn with_role<'a>(status: &'a Value, role: &str) -> Vec<&'a Value> {
-    status["members"].as_array().into_iter().flatten().filter(|m| m["role"] == role).collect()
+    status["members"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|m| m["role"] == role)
+        .collect()
 }
 
 /// A cluster of masters, workers and a leecher that knows only the first master's address.
@@ -335,9 +431,20 @@ impl Cluster {
     /// Starts the cluster; returns when every master is a voter and every worker is alive.
     pub fn start(masters: usize, workers: usize) -> Cluster {
         let folder = tempfile::tempdir().unwrap();
-        let namespace = format!("journey-{}", folder.path().file_name().unwrap().to_string_lossy().replace('.', ""));
+        let namespace = format!(
+            "journey-{}",
+            folder
+                .path()
+                .file_name()
+                .unwrap()
+                .to_string_lossy()
+                .replace('.', "")
+        );
         let repo = |name: String| folder.path().join(name);
-        let plain = Start { namespace: &namespace, ..Start::default() };
+        let plain = Start {
+            namespace: &namespace,
+            ..Start::default()
+        };
         let first = Daemon::start(&repo("master-0".into()), &plain);
         first.json(&["cluster", "init"]);
         let address = first.address();
@@ -346,30 +453,65 @@ impl Cluster {
             token["token"].as_str().unwrap().to_owned()
         };
         let join = |name: String, token: &str, role: &str| {
-            Daemon::start(&repo(name), &Start { join: Some((&address, token, role)), ..plain.clone() })
+            Daemon::start(
+                &repo(name),
+                &Start {
+                    join: Some((&address, token, role)),
+                    ..plain.clone()
+                },
+            )
         };
         let master_token = token("master");
-        let more: Vec<_> = (1..masters).map(|n| join(format!("master-{n}"), &master_token, "master")).collect();
+        let more: Vec<_> = (1..masters)
+            .map(|n| join(format!("master-{n}"), &master_token, "master"))
+            .collect();
         let worker_token = token("worker");
-        let workers: Vec<_> = (0..workers).map(|n| join(format!("worker-{n}"), &worker_token, "worker")).collect();
+        let workers: Vec<_> = (0..workers)
+            .map(|n| join(format!("worker-{n}"), &worker_token, "worker"))
+            .collect();
         let leecher = join("leecher".into(), &token("leecher"), "leecher");
         let masters = std::iter::once(first).chain(more).collect::<Vec<_>>();
         let count = workers.len();
         masters[0].status_when("every master votes and every worker is alive", |s| {
-            with_role(s, "master").iter().filter(|m| m["voter"] == true).count() == masters.len()
-                && with_role(s, "worker").iter().filter(|m| m["state"] == "alive").count() == count
+            with_role(s, "master")
+                .iter()
+                .filter(|m| m["voter"] == true)
+                .count()
+                == masters.len()
+                && with_role(s, "worker")
+                    .iter()
+                    .filter(|m| m["state"] == "alive")
+                    .count()
+                    == count
         });
-        Cluster { _folder: folder, namespace, masters, workers, leecher }
+        Cluster {
+            _folder: folder,
+            namespace,
+            masters,
+            workers,
+            leecher,
+        }
     }
 
     /// Restarts a member on its repo.
     pub fn restart(&self, repo: &Path) -> Daemon {
-        Daemon::start(repo, &Start { namespace: &self.namespace, ..Start::default() })
+        Daemon::start(
+            repo,
+            &Start {
+                namespace: &self.namespace,
+                ..Start::default()
+            },
+        )
     }
 }
 
 /// Sends a raw HTTP request; returns status, headers and body as text.
-pub fn http(daemon: &Daemon, request: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> (u16, String, String) {
+pub fn http(
+    daemon: &Daemon,
+    request: &str,
+    headers: &[(&str, &str)],
+    body: impl AsRef<[u8]>,
+) -> (u16, String, String) {
     let (status, head, body) = http_bytes(daemon, request, headers, body);
     (status, head, String::from_utf8_lossy(&body).into_owned())
 }
@@ -385,7 +527,10 @@ pub fn http_bytes(
     let parts: Vec<&str> = daemon.api.split('/').collect();
     let host = format!("{}:{}", parts[2], parts[4]);
     let mut stream = TcpStream::connect(&host).unwrap();
-    let mut text = format!("{request} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
+    let mut text = format!(
+        "{request} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n",
+        body.len()
+    );
     if !headers.iter().any(|(name, _)| *name == "Host") {
         text.push_str(&format!("Host: {host}\r\n"));
     }
@@ -393,23 +538,34 @@ pub fn http_bytes(
         text.push_str(&format!("{name}: {}\r\n", value.replace("{host}", &host)));
     }
     // The server may reject the request and close the connection before the whole body is sent.
-    let _ = stream.write_all(format!("{text}\r\n").as_bytes()).and_then(|()| stream.write_all(body));
+    let _ = stream
+        .write_all(format!("{text}\r\n").as_bytes())
+        .and_then(|()| stream.write_all(body));
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
-    let at = answer.windows(4).position(|four| four == b"\r\n\r\n").expect("an answer has a head");
+    let at = answer
+        .windows(4)
+        .position(|four| four == b"\r\n\r\n")
+        .expect("an answer has a head");
     let head = String::from_utf8_lossy(&answer[..at]).into_owned();
     let mut rest = &answer[at + 4..];
     let mut body = rest.to_vec();
     if head.to_lowercase().contains("transfer-encoding: chunked") {
         body.clear();
         while let Some(end) = rest.windows(2).position(|two| two == b"\r\n") {
-            let size = std::str::from_utf8(&rest[..end]).ok().and_then(|text| usize::from_str_radix(text, 16).ok());
+            let size = std::str::from_utf8(&rest[..end])
+                .ok()
+                .and_then(|text| usize::from_str_radix(text, 16).ok());
             let Some(size @ 1..) = size else { break };
             body.extend_from_slice(&rest[end + 2..(end + 2 + size).min(rest.len())]);
             rest = rest.get(end + 4 + size..).unwrap_or_default();
         }
     }
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), head.to_lowercase(), body)
+    (
+        head.split(' ').nth(1).unwrap().parse().unwrap(),
+        head.to_lowercase(),
+        body,
+    )
 }
 
 /// A multipart body with one part, for the header `FORM`.

@@ -13,7 +13,13 @@ const CHUNK: usize = 256 << 10;
 
 /// Writes `chunks` chunks that no other file has.
 fn write(file: &Path, chunks: usize) {
-    let chunk = |n| format!("{file:?} {n}").into_bytes().into_iter().cycle().take(CHUNK);
+    let chunk = |n| {
+        format!("{file:?} {n}")
+            .into_bytes()
+            .into_iter()
+            .cycle()
+            .take(CHUNK)
+    };
     fs::write(file, (0..chunks).flat_map(chunk).collect::<Vec<_>>()).unwrap();
 }
 
@@ -21,15 +27,29 @@ fn write(file: &Path, chunks: usize) {
 fn assert_copied_within_rate(folder: &Path, chunks: usize) {
     let cluster = Cluster::start(1, 1);
     let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
-    master.ok(&["cluster", "config", "set", "pins.copy_rate", &RATE.to_string()]);
+    master.ok(&[
+        "cluster",
+        "config",
+        "set",
+        "pins.copy_rate",
+        &RATE.to_string(),
+    ]);
     let root = master.json(&["add", "-r", folder.to_str().unwrap()]);
     let entries = String::from_utf8(master.ok(&["refs", root["cid"].as_str().unwrap()])).unwrap();
     let began = time::now();
-    master.ok(&["cluster", "pin", "add"].into_iter().chain(entries.lines()).collect::<Vec<_>>());
+    master.ok(&["cluster", "pin", "add"]
+        .into_iter()
+        .chain(entries.lines())
+        .collect::<Vec<_>>());
     eventually("the copies", || {
-        let received = worker.json(&["bitswap", "stat"])["bytes_received"].as_u64().unwrap();
+        let received = worker.json(&["bitswap", "stat"])["bytes_received"]
+            .as_u64()
+            .unwrap();
         let elapsed = time::now() - began;
-        assert!(received <= BURST + RATE * elapsed.as_millis() as u64 / 1_000, "{received} bytes in {elapsed:?}");
+        assert!(
+            received <= BURST + RATE * elapsed.as_millis() as u64 / 1_000,
+            "{received} bytes in {elapsed:?}"
+        );
         (received >= (chunks * CHUNK) as u64).then_some(())
     });
 }

@@ -64,7 +64,10 @@ struct Acknowledged {
 
 impl Acknowledged {
     fn note(&self, cid: &str, number: u64, pinned: Pinned) {
-        self.files.lock().unwrap().insert(cid.to_owned(), (number, pinned));
+        self.files
+            .lock()
+            .unwrap()
+            .insert(cid.to_owned(), (number, pinned));
     }
 }
 
@@ -80,7 +83,13 @@ impl Drop for StopOnDrop<'_> {
 /// Adds files, unpins and pins some, until the daemon dies; records every change before the request and after the
 /// acknowledgement.
 fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: &Acknowledged) {
-    let run = |args: &[&str]| -> Output { binary().args(["--api-url", api]).args(args).output().unwrap() };
+    let run = |args: &[&str]| -> Output {
+        binary()
+            .args(["--api-url", api])
+            .args(args)
+            .output()
+            .unwrap()
+    };
     let mut mine: Vec<(String, u64)> = Vec::new();
     for number in numbers {
         if acknowledged.stop.load(Ordering::Relaxed) {
@@ -99,7 +108,9 @@ fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: 
         if number % 3 != 0 {
             continue;
         }
-        let Some((cid, number)) = mine.get(mine.len() / 2) else { continue };
+        let Some((cid, number)) = mine.get(mine.len() / 2) else {
+            continue;
+        };
         for (subcommand, after) in [("unpin", Pinned::No), ("pin", Pinned::Yes)] {
             if subcommand == "pin" && acknowledged.collected {
                 break;
@@ -116,16 +127,29 @@ fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: 
 /// Checks that all acknowledged files are readable and pinned as acknowledged.
 fn check(daemon: &Daemon, acknowledged: &Acknowledged) {
     let pins = daemon.json(&["list-pins"]);
-    let pins: Vec<&str> = pins["pins"].as_array().unwrap().iter().map(|p| p["cid"].as_str().unwrap()).collect();
+    let pins: Vec<&str> = pins["pins"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|p| p["cid"].as_str().unwrap())
+        .collect();
     let mut files = acknowledged.files.lock().unwrap();
     for (cid, (number, pinned)) in files.iter_mut() {
         let there = pins.contains(&cid.as_str());
         match *pinned {
             Pinned::Either => *pinned = if there { Pinned::Yes } else { Pinned::No },
-            expected => assert_eq!(there, expected == Pinned::Yes, "the pin of {cid} (file {number})"),
+            expected => assert_eq!(
+                there,
+                expected == Pinned::Yes,
+                "the pin of {cid} (file {number})"
+            ),
         }
         if *pinned == Pinned::Yes || !acknowledged.collected {
-            assert_eq!(daemon.ok(&["cat", cid]), file(*number), "{cid} is file {number}");
+            assert_eq!(
+                daemon.ok(&["cat", cid]),
+                file(*number),
+                "{cid} is file {number}"
+            );
         }
     }
 }
@@ -145,7 +169,12 @@ fn killing_a_daemon_during_gc_loses_nothing_pinned() {
 /// Collects garbage until the daemon dies.
 fn collect(api: &str, acknowledged: &Acknowledged) {
     while !acknowledged.stop.load(Ordering::Relaxed) {
-        drop(binary().args(["--api-url", api, "repo", "gc", "--silent"]).output().unwrap());
+        drop(
+            binary()
+                .args(["--api-url", api, "repo", "gc", "--silent"])
+                .output()
+                .unwrap(),
+        );
     }
 }
 
@@ -153,19 +182,32 @@ fn killed_while_writing(collected: bool) {
     let mut random = Random::new();
     let folder = tempfile::tempdir().unwrap();
     let (repo, scratch) = (folder.path().join("repo"), folder.path());
-    let acknowledged = Acknowledged { collected, ..Acknowledged::default() };
+    let acknowledged = Acknowledged {
+        collected,
+        ..Acknowledged::default()
+    };
     // Small segments are compacted all the time.
     let settings = folder.path().join("settings.yaml");
     fs::write(&settings, "storage: {segment_size: 4MiB}\n").unwrap();
-    let extra = if collected { vec!["--config", settings.to_str().unwrap()] } else { Vec::new() };
-    let start = Start { extra, ..Start::default() };
+    let extra = if collected {
+        vec!["--config", settings.to_str().unwrap()]
+    } else {
+        Vec::new()
+    };
+    let start = Start {
+        extra,
+        ..Start::default()
+    };
     let mut next = 1;
     for round in 0..KILLS {
         let daemon = Daemon::start(&repo, &start);
         check(&daemon, &acknowledged);
         let before = acknowledged.files.lock().unwrap().len();
         // Waits for further acknowledgements first: a kill before any would test nothing.
-        let (enough, moment) = (1 + random.below(8) as usize, Duration::from_micros(random.below(150_000)));
+        let (enough, moment) = (
+            1 + random.below(8) as usize,
+            Duration::from_micros(random.below(150_000)),
+        );
         acknowledged.stop.store(false, Ordering::Relaxed);
         let api = daemon.api.clone();
         std::thread::scope(|scope| {
@@ -186,10 +228,22 @@ fn killed_while_writing(collected: bool) {
             daemon.kill();
         });
         next += CLIENTS * 1000;
-        println!("kill {round}: {} files acknowledged", acknowledged.files.lock().unwrap().len());
+        println!(
+            "kill {round}: {} files acknowledged",
+            acknowledged.files.lock().unwrap().len()
+        );
         // After a crash the repo can be opened by a command as well as by the next daemon.
-        let out = binary().arg("--repo").arg(&repo).args(["list-pins", "--format", "json"]).output().unwrap();
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        let out = binary()
+            .arg("--repo")
+            .arg(&repo)
+            .args(["list-pins", "--format", "json"])
+            .output()
+            .unwrap();
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
     }
     let daemon = Daemon::start(&repo, &start);
     check(&daemon, &acknowledged);
@@ -201,8 +255,13 @@ fn killed_while_writing(collected: bool) {
     // Verifies the hash of every block.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let repo = ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
-        assert!(repo.blocks().damage().is_empty(), "{:?}", repo.blocks().damage());
+        let repo =
+            ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
+        assert!(
+            repo.blocks().damage().is_empty(),
+            "{:?}",
+            repo.blocks().damage()
+        );
         let report = repo.blocks().verify().await.unwrap();
         assert!(report.damaged.is_empty() && report.blocks > 0, "{report:?}");
     });
@@ -216,11 +275,25 @@ fn submit(apis: &[String], client: u64, accepted: &Mutex<BTreeSet<String>>, stop
         }
         let api = &apis[turn as usize % apis.len()];
         let mut task = binary();
-        task.args(["--api-url", api, "task", "submit", "noop", "--direct", "--timeout", "3s", "--format", "json"]);
+        task.args([
+            "--api-url",
+            api,
+            "task",
+            "submit",
+            "noop",
+            "--direct",
+            "--timeout",
+            "3s",
+            "--format",
+            "json",
+        ]);
         let out = task.output().unwrap();
         if out.status.success() {
             let task: Value = serde_json::from_slice(&out.stdout).unwrap();
-            accepted.lock().unwrap().insert(task["id"].as_str().unwrap().to_owned());
+            accepted
+                .lock()
+                .unwrap()
+                .insert(task["id"].as_str().unwrap().to_owned());
         }
     }
 }
@@ -237,13 +310,29 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
     let mut terms = vec![0; 3];
     for round in 0..MASTER_KILLS {
         // One master, and in every other round two or all.
-        let victims = if round % 2 == 0 { 1 } else { 2 + random.below(2) as usize };
+        let victims = if round % 2 == 0 {
+            1
+        } else {
+            2 + random.below(2) as usize
+        };
         let first = random.below(3) as usize;
         let victims: Vec<usize> = (0..victims).map(|n| (first + n) % 3).collect();
-        let (enough, moment) = (count() + 4 + random.below(8) as usize, Duration::from_micros(random.below(150_000)));
-        let (apis, stop) = (cluster.masters.iter().map(|m| m.api.clone()).collect::<Vec<_>>(), AtomicBool::new(false));
+        let (enough, moment) = (
+            count() + 4 + random.below(8) as usize,
+            Duration::from_micros(random.below(150_000)),
+        );
+        let (apis, stop) = (
+            cluster
+                .masters
+                .iter()
+                .map(|m| m.api.clone())
+                .collect::<Vec<_>>(),
+            AtomicBool::new(false),
+        );
         for (master, term) in cluster.masters.iter().zip(&mut terms) {
-            *term = master.json(&["cluster", "status"])["term"].as_u64().unwrap();
+            *term = master.json(&["cluster", "status"])["term"]
+                .as_u64()
+                .unwrap();
         }
         std::thread::scope(|scope| {
             for client in 0..CLIENTS {
@@ -260,27 +349,44 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
             let killed_at = count();
             // A majority continues; a minority accepts nothing.
             if victims.len() == 1 {
-                eventually("the survivors accept more", || (count() > killed_at + CLIENTS as usize).then_some(()));
+                eventually("the survivors accept more", || {
+                    (count() > killed_at + CLIENTS as usize).then_some(())
+                });
             }
             stop.store(true, Ordering::Relaxed);
         });
-        println!("round {round}: masters {victims:?} killed, {} tasks accepted so far", count());
+        println!(
+            "round {round}: masters {victims:?} killed, {} tasks accepted so far",
+            count()
+        );
         // Restarts them in any order.
         for at in &victims {
-            let start = Start { namespace: &cluster.namespace, swarm: &places[*at], ..Start::default() };
+            let start = Start {
+                namespace: &cluster.namespace,
+                swarm: &places[*at],
+                ..Start::default()
+            };
             let repo = cluster.masters[*at].repo.clone();
             cluster.masters[*at].child.wait().unwrap();
             cluster.masters[*at] = Daemon::start(&repo, &start);
         }
         for (master, term) in cluster.masters.iter().zip(&terms) {
             let status = master.status_when("a leader, and every master alive", |s| {
-                s["leader"].is_string() && with_role(s, "master").iter().all(|m| m["state"] == "alive")
+                s["leader"].is_string()
+                    && with_role(s, "master").iter().all(|m| m["state"] == "alive")
             });
-            assert!(status["term"].as_u64().unwrap() >= *term, "term {term} before the kill: {status}");
+            assert!(
+                status["term"].as_u64().unwrap() >= *term,
+                "term {term} before the kill: {status}"
+            );
             let client = Client::connect(&master.api).unwrap();
             for id in accepted.lock().unwrap().iter() {
                 let task = runtime.block_on(client.task_status(id));
-                assert_eq!(task.map(|task| task.id).ok().as_ref(), Some(id), "round {round}: acknowledged before");
+                assert_eq!(
+                    task.map(|task| task.id).ok().as_ref(),
+                    Some(id),
+                    "round {round}: acknowledged before"
+                );
             }
         }
     }
@@ -292,29 +398,52 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     let folder = tempfile::tempdir().unwrap();
-    let plain = Start { namespace: "stalled-syncs", ..Start::default() };
+    let plain = Start {
+        namespace: "stalled-syncs",
+        ..Start::default()
+    };
     let first = Daemon::start(&folder.path().join("0"), &plain);
     // With these timers the followers wait over six seconds before an election.
     first.json(&["cluster", "init", "--timing", "wan"]);
-    let token = first.json(&["cluster", "token", "create", "--role", "master"])["token"].as_str().unwrap().to_owned();
+    let token = first.json(&["cluster", "token", "create", "--role", "master"])["token"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let address = first.address();
-    let join = Start { join: Some((&address, &token, "master")), ..plain.clone() };
+    let join = Start {
+        join: Some((&address, &token, "master")),
+        ..plain.clone()
+    };
     let others = ["1", "2"].map(|name| Daemon::start(&folder.path().join(name), &join));
     let status = first.status_when("three masters vote", |s| {
-        with_role(s, "master").iter().filter(|m| m["voter"] == true).count() == 3
+        with_role(s, "master")
+            .iter()
+            .filter(|m| m["voter"] == true)
+            .count()
+            == 3
     });
     assert_eq!(status["leader"], first.peer.as_str());
 
-    let wals = files(&first.repo.join("raft/cluster")).into_iter().find(|f| f.extension().is_some_and(|e| e == "wal"));
+    let wals = files(&first.repo.join("raft/cluster"))
+        .into_iter()
+        .find(|f| f.extension().is_some_and(|e| e == "wal"));
     let mut tracer = match first.delay_syncs(
         Duration::from_secs(60),
         Some(&wals.expect("a master has a log")),
         Path::new("/dev/null"),
     ) {
         Ok(tracer) => tracer,
-        Err(why) => return loudly(&format!("LEFT OUT: no sync can be stalled on this machine: {why}")),
+        Err(why) => {
+            return loudly(&format!(
+                "LEFT OUT: no sync can be stalled on this machine: {why}"
+            ));
+        }
     };
-    let committed = || first.json(&["cluster", "status"])["committed"].as_u64().unwrap();
+    let committed = || {
+        first.json(&["cluster", "status"])["committed"]
+            .as_u64()
+            .unwrap()
+    };
     let before = committed();
     eventually("the others have stored some entries", || {
         first.fails(&["task", "submit", "noop", "--direct", "--timeout", "300ms"]);
@@ -327,13 +456,23 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     tracer.wait().unwrap();
     let repo = first.kill();
 
-    let back = Daemon::start(&repo, &Start { swarm: &swarm, ..plain.clone() });
+    let back = Daemon::start(
+        &repo,
+        &Start {
+            swarm: &swarm,
+            ..plain.clone()
+        },
+    );
     let task = back.json(&["task", "submit", "noop", "--direct", "--timeout", "60s"]);
     let id = task["id"].as_str().unwrap();
     back.kill();
     for other in &others {
         eventually("a survivor knows what was acknowledged", || {
-            other.run(&["task", "status", id]).status.success().then_some(())
+            other
+                .run(&["task", "status", id])
+                .status
+                .success()
+                .then_some(())
         });
     }
 }
@@ -345,7 +484,10 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
     let daemon = Daemon::start(&repo, &Start::default());
     let path = folder.path().join("file");
     fs::write(&path, file(2)).unwrap();
-    let cid = daemon.json(&["add", path.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let cid = daemon.json(&["add", path.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let peer = daemon.peer.clone();
     daemon.stop();
     let soft = repo.join("soft");
@@ -357,12 +499,19 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
     let harms: [(&str, &dyn Fn()); 5] = [
         ("deleted", &|| fs::remove_dir_all(&soft).unwrap()),
         ("overwritten", &|| {
-            each(&|file| fs::write(file, vec![0xa5; fs::metadata(file).unwrap().len() as usize]).unwrap())
+            each(&|file| {
+                fs::write(file, vec![0xa5; fs::metadata(file).unwrap().len() as usize]).unwrap()
+            })
         }),
         ("cut in half", &|| {
             each(&|file| {
                 let half = fs::metadata(file).unwrap().len() / 2;
-                fs::OpenOptions::new().write(true).open(file).unwrap().set_len(half).unwrap();
+                fs::OpenOptions::new()
+                    .write(true)
+                    .open(file)
+                    .unwrap()
+                    .set_len(half)
+                    .unwrap();
             })
         }),
         ("a file", &|| {
@@ -370,7 +519,9 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
             fs::write(&soft, "no folder").unwrap();
         }),
         // The state after a process crashed while opening it.
-        ("unopenable", &|| fs::write(repo.join("soft.opening"), "").unwrap()),
+        ("unopenable", &|| {
+            fs::write(repo.join("soft.opening"), "").unwrap()
+        }),
     ];
     for (harm, run) in harms {
         run();
@@ -378,7 +529,11 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
         let daemon = Daemon::start(&repo, &Start::default());
         assert_eq!(daemon.peer, peer, "{harm}");
         assert_eq!(daemon.ok(&["cat", &cid]), file(2), "{harm}");
-        assert_eq!(daemon.json(&["list-pins"])["pins"][0]["cid"], cid.as_str(), "{harm}");
+        assert_eq!(
+            daemon.json(&["list-pins"])["pins"][0]["cid"],
+            cid.as_str(),
+            "{harm}"
+        );
         daemon.json(&["add", path.to_str().unwrap()]);
         daemon.stop();
         assert!(soft.is_dir(), "{harm}");
@@ -392,7 +547,11 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() { open.push(path) } else { out.push(path) }
+            if path.is_dir() {
+                open.push(path)
+            } else {
+                out.push(path)
+            }
         }
     }
     out
@@ -402,14 +561,26 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 fn a_master_with_a_damaged_log_refuses_to_start() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
-    let start = Start { namespace: "damaged-log", ..Start::default() };
+    let start = Start {
+        namespace: "damaged-log",
+        ..Start::default()
+    };
     let daemon = Daemon::start(&repo, &start);
     daemon.json(&["cluster", "init"]);
     daemon.status_when("it leads itself", |s| s["leader"] == daemon.peer.as_str());
-    let submit = |_| daemon.json(&["task", "submit", "noop", "--direct"])["id"].as_str().unwrap().to_owned();
+    let submit = |_| {
+        daemon.json(&["task", "submit", "noop", "--direct"])["id"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
     let acknowledged: Vec<String> = (0..8).map(submit).collect();
     daemon.kill();
-    let wals = || files(&repo.join("raft/cluster")).into_iter().filter(|f| f.extension().is_some_and(|e| e == "wal"));
+    let wals = || {
+        files(&repo.join("raft/cluster"))
+            .into_iter()
+            .filter(|f| f.extension().is_some_and(|e| e == "wal"))
+    };
     let log = wals().next().expect("a master has a log");
     assert_eq!(wals().count(), 1);
     let good = fs::read(&log).unwrap();
@@ -418,18 +589,33 @@ fn a_master_with_a_damaged_log_refuses_to_start() {
         let mut bad = good.clone();
         bad[at] ^= 0x10;
         fs::write(&log, &bad).unwrap();
-        let said = Daemon::try_start(&repo, &start).err().unwrap_or_else(|| panic!("byte {at} of {used}: it started"));
+        let said = Daemon::try_start(&repo, &start)
+            .err()
+            .unwrap_or_else(|| panic!("byte {at} of {used}: it started"));
         assert!(said.contains("damaged"), "byte {at}: {said}");
-        assert!(said.contains(log.file_name().unwrap().to_str().unwrap()), "the file is named: {said}");
+        assert!(
+            said.contains(log.file_name().unwrap().to_str().unwrap()),
+            "the file is named: {said}"
+        );
         assert!(said.contains("join anew"), "what to do is said: {said}");
-        assert_eq!(fs::read(&log).unwrap(), bad, "a damaged log is left as it is");
+        assert_eq!(
+            fs::read(&log).unwrap(),
+            bad,
+            "a damaged log is left as it is"
+        );
     }
     // With the original log it is a member again.
     fs::write(&log, &good).unwrap();
     let daemon = Daemon::start(&repo, &start);
-    daemon.status_when("it leads itself again", |s| s["leader"] == daemon.peer.as_str());
+    daemon.status_when("it leads itself again", |s| {
+        s["leader"] == daemon.peer.as_str()
+    });
     for id in &acknowledged {
-        assert_eq!(daemon.json(&["task", "status", id])["id"], id.as_str(), "acknowledged before the kill");
+        assert_eq!(
+            daemon.json(&["task", "status", id])["id"],
+            id.as_str(),
+            "acknowledged before the kill"
+        );
     }
 }
 
@@ -442,7 +628,10 @@ const WRITER: &str = "CRASH_WRITER_REPO";
 fn writer() {
     let repo = std::env::var(WRITER).expect("the test that kills it names a repo");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let (repo, run) = (content::open(Path::new(&repo)).unwrap(), std::env::var("CRASH_WRITER_RUN").unwrap());
+    let (repo, run) = (
+        content::open(Path::new(&repo)).unwrap(),
+        std::env::var("CRASH_WRITER_RUN").unwrap(),
+    );
     let ended = runtime.block_on(content::write(repo, run.parse().unwrap()));
     panic!("it is to continue until it is killed: {ended:?}");
 }
@@ -459,8 +648,19 @@ fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::
             None => command.env_remove(name),
         };
     }
-    command.arg("--repo").arg(repo).args(["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]);
-    let mut child = command.stdin(Stdio::null()).stdout(out()).stderr(out()).spawn().unwrap();
+    command.arg("--repo").arg(repo).args([
+        "daemon",
+        "--api",
+        "127.0.0.1:0",
+        "--swarm",
+        "/ip4/127.0.0.1/tcp/0",
+    ]);
+    let mut child = command
+        .stdin(Stdio::null())
+        .stdout(out())
+        .stderr(out())
+        .spawn()
+        .unwrap();
     // The read ends of the pipes are closed before it writes.
     drop((child.stdout.take(), child.stderr.take()));
     let api = eventually("the daemon has an address", || {
@@ -471,22 +671,38 @@ fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::
 }
 
 fn answers(api: &str) -> bool {
-    binary().args(["--api-url", api, "id"]).output().unwrap().status.success()
+    binary()
+        .args(["--api-url", api, "id"])
+        .output()
+        .unwrap()
+        .status
+        .success()
 }
 
 #[test]
 fn sighup_stops_a_daemon_unless_ignored() {
     let folder = tempfile::tempdir().unwrap();
     // These tests may run under nohup themselves.
-    for (wrapper, ignored) in [(&["nohup"][..], true), (&["env", "--default-signal=HUP"], false)] {
+    for (wrapper, ignored) in [
+        (&["nohup"][..], true),
+        (&["env", "--default-signal=HUP"], false),
+    ] {
         let (mut child, api) = started(wrapper, &folder.path().join("repo"), Stdio::null);
         let pid = rustix::process::Pid::from_child(&child);
         let hang_up = || rustix::process::kill_process(pid, Signal::HUP).unwrap();
         hang_up();
         if ignored {
             let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
-            let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap().trim();
-            assert_eq!(u64::from_str_radix(caught, 16).unwrap() & 1, 0, "it listens for hangups");
+            let caught = status
+                .lines()
+                .find_map(|line| line.strip_prefix("SigCgt:"))
+                .unwrap()
+                .trim();
+            assert_eq!(
+                u64::from_str_radix(caught, 16).unwrap() & 1,
+                0,
+                "it listens for hangups"
+            );
             assert!(answers(&api));
             rustix::process::kill_process(pid, Signal::TERM).unwrap();
         }
@@ -520,7 +736,10 @@ fn adds_pins_files_and_compaction_survive_kills() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (enough, moment) = (10 + random.below(60), Duration::from_micros(random.below(100_000)));
+        let (enough, moment) = (
+            10 + random.below(60),
+            Duration::from_micros(random.below(100_000)),
+        );
         let mut lines = BufReader::new(writer.stdout.take().unwrap()).lines();
         let mut acknowledged = 0;
         for line in lines.by_ref().map_while(Result::ok) {
@@ -529,7 +748,10 @@ fn adds_pins_files_and_compaction_survive_kills() {
                 break;
             }
         }
-        assert!(acknowledged >= enough, "run {run}: the writer ended by itself");
+        assert!(
+            acknowledged >= enough,
+            "run {run}: the writer ended by itself"
+        );
         // No event to wait on: the kill is to come at any moment.
         #[allow(clippy::disallowed_methods)]
         std::thread::sleep(moment);

@@ -11,14 +11,28 @@ const REQUIRED: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
 fn start(env: &[(&str, &str)]) -> (tempfile::TempDir, Daemon) {
     let folder = tempfile::tempdir().unwrap();
     let extra = vec!["--gateway", "127.0.0.1:0"];
-    let start = Start { namespace: "dashboard", env: env.to_vec(), extra, ..Start::default() };
+    let start = Start {
+        namespace: "dashboard",
+        env: env.to_vec(),
+        extra,
+        ..Start::default()
+    };
     let daemon = Daemon::start(&folder.path().join("repo"), &start);
     (folder, daemon)
 }
 
 fn run(daemon: &Daemon, args: &[&str]) -> String {
-    let out = binary().arg("--repo").arg(&daemon.repo).args(args).output().unwrap();
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let out = binary()
+        .arg("--repo")
+        .arg(&daemon.repo)
+        .args(args)
+        .output()
+        .unwrap();
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     String::from_utf8(out.stdout).unwrap().trim().to_owned()
 }
 
@@ -31,22 +45,53 @@ fn get(daemon: &Daemon, path: &str, headers: &[(&str, &str)]) -> Value {
 #[test]
 fn the_files_need_no_token_and_are_small_and_cached() {
     let (_folder, daemon) = start(&[REQUIRED]);
-    assert_eq!(run(&daemon, &["ui"]), format!("http://127.0.0.1:{}/ui/", daemon.api.split('/').nth(4).unwrap()));
+    assert_eq!(
+        run(&daemon, &["ui"]),
+        format!(
+            "http://127.0.0.1:{}/ui/",
+            daemon.api.split('/').nth(4).unwrap()
+        )
+    );
     let mut compressed = 0;
     for file in ["", "app.js", "app.css", "icon.svg"] {
         let request = format!("GET /ui/{file}");
         // As by a link on another site.
-        let (status, head, plain) = http_bytes(&daemon, &request, &[("Sec-Fetch-Site", "cross-site")], "");
-        assert!(status == 200 && head.contains("default-src 'none'") && !head.contains("unsafe"), "{head}");
-        let (gzipped, mut unpacked) = (http_bytes(&daemon, &request, &[("Accept-Encoding", "br, gzip")], "").2, vec![]);
-        flate2::read::GzDecoder::new(&gzipped[..]).read_to_end(&mut unpacked).unwrap();
+        let (status, head, plain) =
+            http_bytes(&daemon, &request, &[("Sec-Fetch-Site", "cross-site")], "");
+        assert!(
+            status == 200 && head.contains("default-src 'none'") && !head.contains("unsafe"),
+            "{head}"
+        );
+        let (gzipped, mut unpacked) = (
+            http_bytes(&daemon, &request, &[("Accept-Encoding", "br, gzip")], "").2,
+            vec![],
+        );
+        flate2::read::GzDecoder::new(&gzipped[..])
+            .read_to_end(&mut unpacked)
+            .unwrap();
         assert!(unpacked == plain, "{file}");
         compressed += gzipped.len();
-        let etag = head.lines().find_map(|line| line.strip_prefix("etag: w/")).unwrap();
-        assert_eq!(http(&daemon, &request, &[("If-None-Match", &format!("W/{etag}"))], "").0, 304);
+        let etag = head
+            .lines()
+            .find_map(|line| line.strip_prefix("etag: w/"))
+            .unwrap();
+        assert_eq!(
+            http(
+                &daemon,
+                &request,
+                &[("If-None-Match", &format!("W/{etag}"))],
+                ""
+            )
+            .0,
+            304
+        );
     }
     assert!(compressed < 200_000, "{compressed}");
-    assert!(http(&daemon, "GET /ui", &[], "").1.contains("location: ui/"));
+    assert!(
+        http(&daemon, "GET /ui", &[], "")
+            .1
+            .contains("location: ui/")
+    );
     assert_eq!(http(&daemon, "GET /ui/other", &[], "").0, 401);
 }
 
@@ -55,11 +100,27 @@ fn a_session_has_the_scopes_of_its_token() {
     let (_folder, daemon) = start(&[REQUIRED]);
     let [tasks, admin] = ["tasks", "admin"].map(|scope| {
         let token = run(&daemon, &["auth", "create", scope, "--scope", scope]);
-        get(&daemon, "/api/v2/session", &[("Authorization", &format!("Bearer {token}"))])
+        get(
+            &daemon,
+            "/api/v2/session",
+            &[("Authorization", &format!("Bearer {token}"))],
+        )
     });
-    assert_eq!((&tasks["token"], &tasks["scopes"]), (&json!("tasks"), &json!(["tasks"])));
-    assert!(admin["scopes"].as_array().unwrap().contains(&json!("write")), "{admin}");
-    assert_eq!(admin["gateway"], std::fs::read_to_string(daemon.repo.join("gateway")).unwrap());
+    assert_eq!(
+        (&tasks["token"], &tasks["scopes"]),
+        (&json!("tasks"), &json!(["tasks"]))
+    );
+    assert!(
+        admin["scopes"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("write")),
+        "{admin}"
+    );
+    assert_eq!(
+        admin["gateway"],
+        std::fs::read_to_string(daemon.repo.join("gateway")).unwrap()
+    );
 }
 
 #[test]
@@ -72,9 +133,23 @@ fn pages_have_each_local_pin_once() {
     };
     let added: BTreeSet<String> = (0..4).map(add).collect();
     let first = get(&daemon, "/api/v2/pins?limit=2", &[]);
-    let last = get(&daemon, &format!("/api/v2/pins?limit=2&after={}", first["next"].as_str().unwrap()), &[]);
-    let listed = [&first, &last].into_iter().flat_map(|page| page["pins"].as_array().unwrap());
-    assert_eq!(listed.map(|pin| pin["cid"].as_str().unwrap().to_owned()).collect::<BTreeSet<_>>(), added);
+    let last = get(
+        &daemon,
+        &format!(
+            "/api/v2/pins?limit=2&after={}",
+            first["next"].as_str().unwrap()
+        ),
+        &[],
+    );
+    let listed = [&first, &last]
+        .into_iter()
+        .flat_map(|page| page["pins"].as_array().unwrap());
+    assert_eq!(
+        listed
+            .map(|pin| pin["cid"].as_str().unwrap().to_owned())
+            .collect::<BTreeSet<_>>(),
+        added
+    );
     assert!(last["next"].is_null());
     assert_eq!(http(&daemon, "GET /api/v2/pins?after=x", &[], "").0, 400);
 }
@@ -89,16 +164,29 @@ fn settings_name_their_origin() {
         ("gateway.address", "127.0.0.1:0", "--gateway"),
         ("api.auth", "auto", "default"),
     ] {
-        let setting = listed["settings"].as_array().unwrap().iter().find(|setting| setting["key"] == key).unwrap();
-        assert_eq!((&setting["value"], &setting["origin"]), (&json!(value), &json!(origin)), "{key}");
+        let setting = listed["settings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|setting| setting["key"] == key)
+            .unwrap();
+        assert_eq!(
+            (&setting["value"], &setting["origin"]),
+            (&json!(value), &json!(origin)),
+            "{key}"
+        );
     }
 }
 
 #[test]
 fn the_history_has_what_happened_before_it_is_read() {
     let (folder, daemon) = start(&[]);
-    let history =
-        |query: &str| get(&daemon, &format!("/api/v2/history{query}"), &[])["samples"].as_array().unwrap().clone();
+    let history = |query: &str| {
+        get(&daemon, &format!("/api/v2/history{query}"), &[])["samples"]
+            .as_array()
+            .unwrap()
+            .clone()
+    };
     let first = eventually("the first sample", || history("").first().cloned());
     assert_eq!(first["tasks"], Value::Null);
 
@@ -109,11 +197,19 @@ fn the_history_has_what_happened_before_it_is_read() {
     run(&daemon, &["task", "submit", "word-count", &cid, "--wait"]);
 
     let has_task = |sample: &Value| sample["tasks"] == json!({"completed": 1, "failed": 0});
-    let last = eventually("a sample with the task", || history("").pop().filter(has_task));
-    assert!(last["stored"].as_u64().unwrap() >= first["stored"].as_u64().unwrap() + 5000, "{last}");
+    let last = eventually("a sample with the task", || {
+        history("").pop().filter(has_task)
+    });
+    assert!(
+        last["stored"].as_u64().unwrap() >= first["stored"].as_u64().unwrap() + 5000,
+        "{last}"
+    );
 
     let all = history("");
     assert_eq!(all[0], first);
     assert_eq!(history(&format!("?after={}", first["time_ms"]))[0], all[1]);
-    assert_eq!(http(&daemon, "GET /api/v2/history?after=noon", &[], "").0, 400);
+    assert_eq!(
+        http(&daemon, "GET /api/v2/history?after=noon", &[], "").0,
+        400
+    );
 }

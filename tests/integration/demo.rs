@@ -21,7 +21,9 @@ fn naming(folder: &Path) -> Vec<(i32, String)> {
         let line = std::fs::read(entry.path().join("cmdline")).ok()?;
         Some((pid, String::from_utf8_lossy(&line).replace('\0', " ")))
     };
-    let all = std::fs::read_dir("/proc").unwrap().filter_map(|e| read(e.ok()?));
+    let all = std::fs::read_dir("/proc")
+        .unwrap()
+        .filter_map(|e| read(e.ok()?));
     all.filter(|(_, line)| line.contains(name)).collect()
 }
 
@@ -32,7 +34,9 @@ fn processes(folder: &Path) -> Vec<String> {
 
 /// The process ids of a demo's daemons.
 fn daemons(folder: &Path) -> Vec<Pid> {
-    let all = naming(folder).into_iter().filter(|(_, line)| line.contains(" daemon "));
+    let all = naming(folder)
+        .into_iter()
+        .filter(|(_, line)| line.contains(" daemon "));
     all.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
 }
 
@@ -40,34 +44,58 @@ fn daemons(folder: &Path) -> Vec<Pid> {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_demo_leaves_no_process_and_no_directory() {
     // SIGTERM during a step, and SIGINT at the final prompt.
-    for (signal, moment, code) in [(Signal::TERM, "4. ", 1), (Signal::INT, "The cluster lives until Ctrl-C", 0)] {
+    for (signal, moment, code) in [
+        (Signal::TERM, "4. ", 1),
+        (Signal::INT, "The cluster lives until Ctrl-C", 0),
+    ] {
         let folder = tempfile::tempdir().unwrap();
         let input = folder.path().join("input.txt");
         std::fs::write(&input, "three words here\n").unwrap();
         let temporary = folder.path().join("temporary");
         std::fs::create_dir(&temporary).unwrap();
         let mut demo = binary();
-        demo.env("TMPDIR", &temporary).arg("demo").arg(&input).stdout(std::process::Stdio::piped());
+        demo.env("TMPDIR", &temporary)
+            .arg("demo")
+            .arg(&input)
+            .stdout(std::process::Stdio::piped());
         let mut demo = demo.spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))), "the demo comes to {moment}");
+        let mut lines =
+            std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
+        assert!(
+            lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))),
+            "the demo comes to {moment}"
+        );
         assert!(processes(&temporary).len() >= 5);
         if signal == Signal::INT {
             // The suggested commands are complete.
-            let commands = lines.by_ref().map_while(Result::ok).filter(|l| !l.is_empty()).take(3);
+            let commands = lines
+                .by_ref()
+                .map_while(Result::ok)
+                .filter(|l| !l.is_empty())
+                .take(3);
             let commands: Vec<String> = commands.collect();
             assert_eq!(commands.len(), 3, "{commands:?}");
             for (command, word) in commands.iter().zip(["leader", "owner", "completed"]) {
-                let out = Command::new("sh").env_clear().args(["-c", command]).output().unwrap();
+                let out = Command::new("sh")
+                    .env_clear()
+                    .args(["-c", command])
+                    .output()
+                    .unwrap();
                 let text = String::from_utf8_lossy(&out.stdout).into_owned();
-                assert!(out.status.success() && text.contains(word), "{command}: {text}");
+                assert!(
+                    out.status.success() && text.contains(word),
+                    "{command}: {text}"
+                );
             }
         }
         let pid = rustix::process::Pid::from_raw(demo.id() as i32).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
         let said: Vec<String> = lines.map_while(Result::ok).collect();
         assert_eq!(demo.wait().unwrap().code(), Some(code), "{said:?}");
-        assert!(said.iter().any(|l| l.contains("Removing the cluster")), "{said:?}");
+        assert!(
+            said.iter().any(|l| l.contains("Removing the cluster")),
+            "{said:?}"
+        );
         assert_eq!(processes(&temporary), Vec::<String>::new());
         let left: Vec<_> = std::fs::read_dir(&temporary).unwrap().collect();
         assert!(left.is_empty(), "the demo left {left:?}");
@@ -80,11 +108,23 @@ fn the_demo_ends_well_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let input = tempfile::tempdir().unwrap();
     folder_of_text(input.path(), 3);
-    let out = binary().env("TMPDIR", folder.path()).args(["demo", "--exit"]).arg(input.path()).output().unwrap();
+    let out = binary()
+        .env("TMPDIR", folder.path())
+        .args(["demo", "--exit"])
+        .arg(input.path())
+        .output()
+        .unwrap();
     let said = String::from_utf8_lossy(&out.stdout);
-    assert!(out.status.success(), "{said}\n{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{said}\n{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     assert!(said.contains("Verdict: every step went well"), "{said}");
-    assert!(said.contains(&format!("{} words", wc(input.path())["words"])), "{said}");
+    assert!(
+        said.contains(&format!("{} words", wc(input.path())["words"])),
+        "{said}"
+    );
     for words in [
         "provider record: worker-1 holds it, at /ip4/127.0.0.1/tcp/",
         "; the record came from ",
@@ -116,11 +156,25 @@ fn a_failing_demo_names_the_step_and_cleans_up() {
     folder_of_text(input.path(), 3);
     // A socket cannot be added.
     let _socket = std::os::unix::net::UnixListener::bind(input.path().join("socket")).unwrap();
-    let out = binary().env("TMPDIR", folder.path()).args(["demo", "--exit"]).arg(input.path()).output().unwrap();
-    let (said, why) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
+    let out = binary()
+        .env("TMPDIR", folder.path())
+        .args(["demo", "--exit"])
+        .arg(input.path())
+        .output()
+        .unwrap();
+    let (said, why) = (
+        String::from_utf8_lossy(&out.stdout),
+        String::from_utf8_lossy(&out.stderr),
+    );
     assert_eq!(out.status.code(), Some(1), "{said}\n{why}");
-    assert!(why.contains("Verdict: FAILED") && why.contains("socket"), "{said}\n{why}");
-    assert!(said.contains("3. worker-1 adds") && !said.contains("went well"), "{said}");
+    assert!(
+        why.contains("Verdict: FAILED") && why.contains("socket"),
+        "{said}\n{why}"
+    );
+    assert!(
+        said.contains("3. worker-1 adds") && !said.contains("went well"),
+        "{said}"
+    );
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "the demo left {left:?}");
 }
@@ -131,10 +185,18 @@ fn killing_the_demo_stops_its_daemons() {
     // During their start, and while all run.
     for (moment, processes_then) in [("2. ", 1), ("4. ", 5)] {
         let folder = tempfile::tempdir().unwrap();
-        let mut demo =
-            binary().env("TMPDIR", folder.path()).arg("demo").stdout(std::process::Stdio::piped()).spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))), "the demo comes to {moment}");
+        let mut demo = binary()
+            .env("TMPDIR", folder.path())
+            .arg("demo")
+            .stdout(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines =
+            std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
+        assert!(
+            lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))),
+            "the demo comes to {moment}"
+        );
         assert!(processes(folder.path()).len() >= processes_then);
         demo.kill().unwrap();
         demo.wait().unwrap();
@@ -150,11 +212,20 @@ fn killing_the_demo_stops_its_daemons() {
 fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = binary();
-    demo.env("TMPDIR", folder.path()).args(["demo", "--exit", "--timeout", "30s"]);
+    demo.env("TMPDIR", folder.path())
+        .args(["demo", "--exit", "--timeout", "30s"]);
     let mut run = || {
-        let mut demo = demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with("2. "))), "the demo begins its second step");
+        let mut demo = demo
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut lines =
+            std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
+        assert!(
+            lines.any(|l| l.is_ok_and(|l| l.starts_with("2. "))),
+            "the demo begins its second step"
+        );
         // Stops (SIGSTOP) all daemons started so far; SIGTERM alone does not end them.
         let hanging = daemons(folder.path());
         for pid in &hanging {
@@ -167,7 +238,10 @@ fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
     let why = String::from_utf8_lossy(&out.stderr);
     assert!(hanging > 0);
     assert_eq!(out.status.code(), Some(1), "{said:?}\n{why}");
-    assert!(why.contains("Verdict: FAILED: no progress for 30s while waiting for "), "{said:?}\n{why}");
+    assert!(
+        why.contains("Verdict: FAILED: no progress for 30s while waiting for "),
+        "{said:?}\n{why}"
+    );
     assert_eq!(processes(folder.path()), Vec::<String>::new());
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "the demo left {left:?}");
@@ -178,14 +252,23 @@ fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
 fn a_demo_in_an_empty_folder_outlasts_a_pause_of_its_daemons() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = binary();
-    demo.current_dir(folder.path()).env("TMPDIR", folder.path()).args(["demo", "--exit"]);
+    demo.current_dir(folder.path())
+        .env("TMPDIR", folder.path())
+        .args(["demo", "--exit"]);
     let mut demo = demo.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-    assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with("6. "))), "the demo submits its first task");
+    assert!(
+        lines.any(|l| l.is_ok_and(|l| l.starts_with("6. "))),
+        "the demo submits its first task"
+    );
 
     // The pause is the fault: it outlasts the cluster's own time limits.
     let paused = daemons(folder.path());
-    let send = |signal| paused.iter().for_each(|pid| rustix::process::kill_process(*pid, signal).unwrap());
+    let send = |signal| {
+        paused
+            .iter()
+            .for_each(|pid| rustix::process::kill_process(*pid, signal).unwrap())
+    };
     send(Signal::STOP);
     #[allow(clippy::disallowed_methods)]
     std::thread::sleep(Duration::from_secs(40));
@@ -194,23 +277,39 @@ fn a_demo_in_an_empty_folder_outlasts_a_pause_of_its_daemons() {
     let said = Vec::from_iter(lines.map_while(Result::ok)).join("\n");
     assert!(demo.wait().unwrap().success(), "{said}");
     assert_eq!(paused.len(), 6);
-    assert!(said.contains("dataset:manual@2") && said.contains("it is healthy"), "{said}");
+    assert!(
+        said.contains("dataset:manual@2") && said.contains("it is healthy"),
+        "{said}"
+    );
 }
 
 #[test]
 fn a_demo_whose_member_dies_names_it() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = binary();
-    demo.env("TMPDIR", folder.path()).args(["demo", "--exit"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    demo.env("TMPDIR", folder.path())
+        .args(["demo", "--exit"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut demo = demo.spawn().unwrap();
     let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-    assert!(lines.any(|line| line.is_ok_and(|line| line.contains("master-3 is "))), "a third master joins");
+    assert!(
+        lines.any(|line| line.is_ok_and(|line| line.contains("master-3 is "))),
+        "a third master joins"
+    );
 
-    let (pid, _) = naming(folder.path()).into_iter().find(|(_, line)| line.contains("/master-3 daemon")).unwrap();
+    let (pid, _) = naming(folder.path())
+        .into_iter()
+        .find(|(_, line)| line.contains("/master-3 daemon"))
+        .unwrap();
     rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
 
     let out = demo.wait_with_output().unwrap();
     let why = String::from_utf8_lossy(&out.stderr);
     assert_eq!(out.status.code(), Some(1), "{why}");
-    assert!(why.trim_end().ends_with("FAILED: the process of master-3 has ended"), "{why}");
+    assert!(
+        why.trim_end()
+            .ends_with("FAILED: the process of master-3 has ended"),
+        "{why}"
+    );
 }

@@ -24,11 +24,34 @@ impl Follower {
     /// Returns once it is subscribed.
     pub fn start(daemon: &Daemon, args: &[&str]) -> Follower {
         let mut command = binary();
-        command.args(["--api-url", &daemon.api, "--format", "json", "--timeout", "120s"]).args(args);
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let (out, errors) =
-            (BufReader::new(child.stdout.take().unwrap()), BufReader::new(child.stderr.take().unwrap()));
-        let (mut follower, mut said) = (Follower { child, out, errors, seen: Vec::new() }, String::new());
+        command
+            .args([
+                "--api-url",
+                &daemon.api,
+                "--format",
+                "json",
+                "--timeout",
+                "120s",
+            ])
+            .args(args);
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let (out, errors) = (
+            BufReader::new(child.stdout.take().unwrap()),
+            BufReader::new(child.stderr.take().unwrap()),
+        );
+        let (mut follower, mut said) = (
+            Follower {
+                child,
+                out,
+                errors,
+                seen: Vec::new(),
+            },
+            String::new(),
+        );
         follower.errors.read_line(&mut said).unwrap();
         assert!(said.starts_with("waiting for"), "{said}");
         follower
@@ -37,7 +60,12 @@ impl Follower {
     #[track_caller]
     pub fn item(&mut self) -> Value {
         let mut line = String::new();
-        assert_ne!(self.out.read_line(&mut line).unwrap(), 0, "the stream has ended after {:#?}", self.seen);
+        assert_ne!(
+            self.out.read_line(&mut line).unwrap(),
+            0,
+            "the stream has ended after {:#?}",
+            self.seen
+        );
         self.seen.push(serde_json::from_str(&line).unwrap());
         self.seen.last().unwrap().clone()
     }
@@ -46,7 +74,12 @@ impl Follower {
     #[track_caller]
     fn has(&mut self, kind: &str, facts: Value) -> usize {
         let is_it = |event: &Value| {
-            event["type"] == kind && facts.as_object().unwrap().iter().all(|(key, value)| event["data"][key] == *value)
+            event["type"] == kind
+                && facts
+                    .as_object()
+                    .unwrap()
+                    .iter()
+                    .all(|(key, value)| event["data"][key] == *value)
         };
         loop {
             match self.seen.iter().position(is_it) {
@@ -61,7 +94,11 @@ impl Follower {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         self.out.read_to_end(&mut stdout).unwrap();
         self.errors.read_to_end(&mut stderr).unwrap();
-        std::process::Output { status: self.child.wait().unwrap(), stdout, stderr }
+        std::process::Output {
+            status: self.child.wait().unwrap(),
+            stdout,
+            stderr,
+        }
     }
 }
 
@@ -74,13 +111,27 @@ impl Drop for Follower {
 fn add(daemon: &Daemon, text: &str) -> String {
     let file = daemon.repo.with_extension("txt");
     std::fs::write(&file, text).unwrap();
-    daemon.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().into()
+    daemon.json(&["add", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .into()
 }
 
 fn connect(daemon: &Daemon) -> TcpStream {
-    let stream =
-        TcpStream::connect(("127.0.0.1", daemon.api.rsplit(['/', ':']).next().unwrap().parse().unwrap())).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let stream = TcpStream::connect((
+        "127.0.0.1",
+        daemon
+            .api
+            .rsplit(['/', ':'])
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap(),
+    ))
+    .unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
     stream
 }
 
@@ -88,7 +139,11 @@ fn connect(daemon: &Daemon) -> TcpStream {
 fn sse(daemon: &Daemon, headers: &str) -> impl FnMut() -> Value + use<> {
     let mut stream = connect(daemon);
     let host = stream.peer_addr().unwrap();
-    write!(stream, "GET /api/v2/events?topics=pins HTTP/1.0\r\nHost: {host}\r\n{headers}\r\n").unwrap();
+    write!(
+        stream,
+        "GET /api/v2/events?topics=pins HTTP/1.0\r\nHost: {host}\r\n{headers}\r\n"
+    )
+    .unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     let head: String = lines.by_ref().take_while(|line| !line.is_empty()).collect();
     assert!(head.contains("text/event-stream"), "{head}");
@@ -100,14 +155,23 @@ fn sse(daemon: &Daemon, headers: &str) -> impl FnMut() -> Value + use<> {
     }
 }
 
-fn websocket(daemon: &Daemon, header: Option<(&'static str, &str)>) -> Result<WebSocket<TcpStream>, String> {
+fn websocket(
+    daemon: &Daemon,
+    header: Option<(&'static str, &str)>,
+) -> Result<WebSocket<TcpStream>, String> {
     let stream = connect(daemon);
-    let mut request =
-        format!("ws://{}/api/v2/events/ws?topics=pins", stream.peer_addr().unwrap()).into_client_request().unwrap();
+    let mut request = format!(
+        "ws://{}/api/v2/events/ws?topics=pins",
+        stream.peer_addr().unwrap()
+    )
+    .into_client_request()
+    .unwrap();
     if let Some((name, value)) = header {
         request.headers_mut().insert(name, value.parse().unwrap());
     }
-    tungstenite::client(request, stream).map(|(socket, _)| socket).map_err(|error| error.to_string())
+    tungstenite::client(request, stream)
+        .map(|(socket, _)| socket)
+        .map_err(|error| error.to_string())
 }
 
 fn message(socket: &mut WebSocket<TcpStream>) -> Value {
@@ -123,16 +187,25 @@ fn close_code(mut socket: WebSocket<TcpStream>) -> u16 {
 }
 
 fn without_heartbeats(next: impl FnMut() -> Value) -> Value {
-    std::iter::repeat_with(next).find(|event| event["type"] != "heartbeat").unwrap()
+    std::iter::repeat_with(next)
+        .find(|event| event["type"] != "heartbeat")
+        .unwrap()
 }
 
 #[test]
 fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
     let folder = tempfile::tempdir().unwrap();
-    let [node, other] = ["node", "other"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
-    let (mut command, mut events, mut socket) =
-        (Follower::start(&node, &["events"]), sse(&node, ""), websocket(&node, None).unwrap());
-    assert_eq!([&events()["type"], &message(&mut socket)["type"]], ["heartbeat"; 2]);
+    let [node, other] =
+        ["node", "other"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
+    let (mut command, mut events, mut socket) = (
+        Follower::start(&node, &["events"]),
+        sse(&node, ""),
+        websocket(&node, None).unwrap(),
+    );
+    assert_eq!(
+        [&events()["type"], &message(&mut socket)["type"]],
+        ["heartbeat"; 2]
+    );
 
     other.ok(&["connect", &node.address()]);
     let peer = json!({"peer": other.peer});
@@ -142,51 +215,103 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
     let cid = add(&node, "pinned");
     let at = command.has("pin.added", json!({"cid": cid}));
     let added = command.seen[at].clone();
-    assert_eq!([&without_heartbeats(events), &without_heartbeats(|| message(&mut socket))], [&added; 2]);
+    assert_eq!(
+        [
+            &without_heartbeats(events),
+            &without_heartbeats(|| message(&mut socket))
+        ],
+        [&added; 2]
+    );
     node.ok(&["pin", "rm", &cid]);
     let resumed = without_heartbeats(sse(&node, &format!("Last-Event-ID: {}\r\n", added["id"])));
-    assert_eq!((&resumed["type"], &resumed["data"]), (&json!("pin.removed"), &json!({"cid": cid})));
+    assert_eq!(
+        (&resumed["type"], &resumed["data"]),
+        (&json!("pin.removed"), &json!({"cid": cid}))
+    );
 
     let repo = node.stop();
     assert_eq!(close_code(socket), 1001);
     let ended = command.output();
-    assert!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("--after"), "{ended:?}");
+    assert!(
+        !ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("--after"),
+        "{ended:?}"
+    );
     let node = Daemon::start(&repo, &Start::default());
-    assert_eq!(node.json(&["events", "pins", "-n", "1", "--after", &added["id"].to_string()])["type"], "missed");
+    assert_eq!(
+        node.json(&[
+            "events",
+            "pins",
+            "-n",
+            "1",
+            "--after",
+            &added["id"].to_string()
+        ])["type"],
+        "missed"
+    );
 }
 
 #[test]
 fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
     let folder = tempfile::tempdir().unwrap();
     let node = Daemon::start(folder.path(), &Start::default());
-    for (query, why) in
-        [("?topics=pin", "use peers"), ("?after=x", "number"), ("?format=x", "sse"), ("/ws", "WebSocket")]
-    {
+    for (query, why) in [
+        ("?topics=pin", "use peers"),
+        ("?after=x", "number"),
+        ("?format=x", "sse"),
+        ("/ws", "WebSocket"),
+    ] {
         let (status, _, body) = http(&node, &format!("GET /api/v2/events{query}"), &[], "");
-        assert!(status == 400 && body.contains(why), "{query}: {status} {body}");
+        assert!(
+            status == 400 && body.contains(why),
+            "{query}: {status} {body}"
+        );
     }
-    assert!(websocket(&node, Some(("origin", "https://other.example"))).unwrap_err().contains("403"));
+    assert!(
+        websocket(&node, Some(("origin", "https://other.example")))
+            .unwrap_err()
+            .contains("403")
+    );
 
     let token = node.json(&["auth", "create", "reader", "--scope", "read"])["token"].take();
-    let socket = websocket(&node, Some(("authorization", &format!("Bearer {}", token.as_str().unwrap())))).unwrap();
+    let socket = websocket(
+        &node,
+        Some((
+            "authorization",
+            &format!("Bearer {}", token.as_str().unwrap()),
+        )),
+    )
+    .unwrap();
     node.ok(&["auth", "revoke", "reader"]);
     assert_eq!(close_code(socket), 1008);
-    assert!(node.fails(&["events", "-n", "1", "--timeout", "100ms"]).contains("only 0 of 1"));
+    assert!(
+        node.fails(&["events", "-n", "1", "--timeout", "100ms"])
+            .contains("only 0 of 1")
+    );
 }
 
 #[test]
 fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_cluster() {
     let cluster = Cluster::start(1, 1);
     let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
-    let mut followers = [master, &cluster.leecher, worker].map(|member| Follower::start(member, &["events"]));
+    let mut followers =
+        [master, &cluster.leecher, worker].map(|member| Follower::start(member, &["events"]));
     let cid = add(master, "three short words");
     let task = master.json(&["task", "submit", "word-count", &cid, "--wait", "--direct"]);
     master.ok(&["cluster", "pin", "add", &cid]);
     for follower in &mut followers {
         let order = [
-            follower.has("task.submitted", json!({"task": task["id"], "kind": "word-count"})),
-            follower.has("task.assigned", json!({"task": task["id"], "peer": task["worker"]})),
-            follower.has("task.completed", json!({"task": task["id"], "cid": task["result"]})),
+            follower.has(
+                "task.submitted",
+                json!({"task": task["id"], "kind": "word-count"}),
+            ),
+            follower.has(
+                "task.assigned",
+                json!({"task": task["id"], "peer": task["worker"]}),
+            ),
+            follower.has(
+                "task.completed",
+                json!({"task": task["id"], "cid": task["result"]}),
+            ),
             follower.has("cluster_pin.added", json!({"cid": cid})),
             // The task's result is no pin of the cluster.
             follower.has("cluster_pin.added", json!({})),
@@ -197,15 +322,31 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
     master.ok(&["cluster", "pin", "rm", &cid]);
     followers[2].has("copy.removed", json!({"cid": cid}));
 
-    let (folder, token) =
-        (tempfile::tempdir().unwrap(), master.json(&["cluster", "token", "create", "--role", "master"]));
+    let (folder, token) = (
+        tempfile::tempdir().unwrap(),
+        master.json(&["cluster", "token", "create", "--role", "master"]),
+    );
     let address = master.address();
-    let join = vec!["--join", &address, "--token", token["token"].as_str().unwrap()];
-    let second =
-        Daemon::start(folder.path(), &Start { namespace: &cluster.namespace, extra: join, ..Start::default() });
+    let join = vec![
+        "--join",
+        &address,
+        "--token",
+        token["token"].as_str().unwrap(),
+    ];
+    let second = Daemon::start(
+        folder.path(),
+        &Start {
+            namespace: &cluster.namespace,
+            extra: join,
+            ..Start::default()
+        },
+    );
     for follower in &mut followers {
         follower.has("cluster_pin.removed", json!({"cid": cid}));
-        follower.has("member.joined", json!({"peer": second.peer, "role": "master"}));
+        follower.has(
+            "member.joined",
+            json!({"peer": second.peer, "role": "master"}),
+        );
         follower.has("alert.opened", json!({"name": "two-masters"}));
     }
     second.ok(&["cluster", "leave"]);
@@ -219,11 +360,22 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_member_reports_the_gap_and_follows_another_master_when_the_leader_dies() {
     let mut cluster = Cluster::start(3, 0);
-    let leader = cluster.leecher.status_when("a leader", |status| status["leader"].is_string())["leader"].take();
+    let leader = cluster
+        .leecher
+        .status_when("a leader", |status| status["leader"].is_string())["leader"]
+        .take();
     let mut follower = Follower::start(&cluster.leecher, &["events"]);
-    let at = cluster.masters.iter().position(|master| leader == *master.peer).unwrap();
+    let at = cluster
+        .masters
+        .iter()
+        .position(|master| leader == *master.peer)
+        .unwrap();
     cluster.masters.remove(at).kill();
-    while !follower.item()["message"].as_str().unwrap().contains("sends them again") {}
+    while !follower.item()["message"]
+        .as_str()
+        .unwrap()
+        .contains("sends them again")
+    {}
     follower.has("missed", json!({"topic": "tasks"}));
     follower.has("member.elected", json!({}));
     follower.has("member.changed", json!({"peer": leader}));

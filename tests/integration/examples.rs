@@ -6,14 +6,25 @@ use crate::common::loudly;
 
 /// Runs an example and returns its output; `None` with a message when it was not built.
 fn run(name: &str) -> Option<String> {
-    let example = Path::new(env!("CARGO_BIN_EXE_ipfs-kit")).parent().unwrap().join("examples").join(name);
+    let example = Path::new(env!("CARGO_BIN_EXE_ipfs-kit"))
+        .parent()
+        .unwrap()
+        .join("examples")
+        .join(name);
     if !example.exists() {
-        loudly(&format!("SKIPPED: {} is not built; 'cargo test' builds it", example.display()));
+        loudly(&format!(
+            "SKIPPED: {} is not built; 'cargo test' builds it",
+            example.display()
+        ));
         return None;
     }
     let out = std::process::Command::new(example).output().unwrap();
     let said = String::from_utf8_lossy(&out.stdout).into_owned();
-    assert!(out.status.success(), "{said}\n{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{said}\n{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     Some(said)
 }
 
@@ -49,11 +60,21 @@ fn adding_and_reading() {
 fn pins() {
     let Some(said) = run("02_pins") else { return };
     assert!(said.starts_with("the draft is pinned: false\n"), "{said}");
-    for line in ["recursive pin Qm", "named notes\n", "direct pin Qm", "named nothing\n"] {
+    for line in [
+        "recursive pin Qm",
+        "named notes\n",
+        "direct pin Qm",
+        "named nothing\n",
+    ] {
         assert!(said.contains(line), "'{line}' in:\n{said}");
     }
     let end = said.split_once("after the update the old one is pinned: false\nunpinning again: Qm");
-    assert!(end.is_some_and(|(_, end)| end.contains("is not pinned") && end.ends_with("1 pin is left\n")), "{said}");
+    assert!(
+        end.is_some_and(
+            |(_, end)| end.contains("is not pinned") && end.ends_with("1 pin is left\n")
+        ),
+        "{said}"
+    );
 }
 
 #[test]
@@ -71,7 +92,15 @@ fn folders() {
 
 #[test]
 fn archives() {
-    says("04_archives", &["exported Qm", "imported 3 blocks\n", "pinned Qm", ", of 1000000 bytes\n"]);
+    says(
+        "04_archives",
+        &[
+            "exported Qm",
+            "imported 3 blocks\n",
+            "pinned Qm",
+            ", of 1000000 bytes\n",
+        ],
+    );
 }
 
 #[test]

@@ -20,7 +20,12 @@ struct Cli<'a> {
 impl Cli<'_> {
     fn run(&self, args: &[&str], input: &[u8]) -> Output {
         let mut command = binary();
-        command.args(self.to).args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(self.to)
+            .args(args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         // A command that does not read its input may have ended.
         let _ = child.stdin.take().unwrap().write_all(input);
@@ -29,7 +34,11 @@ impl Cli<'_> {
 
     fn ok(&self, args: &[&str], input: &str) -> String {
         let out = self.run(args, input.as_bytes());
-        assert!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         String::from_utf8(out.stdout).unwrap()
     }
 
@@ -41,7 +50,12 @@ impl Cli<'_> {
 
     fn fails(&self, args: &[&str]) -> String {
         let out = self.run(args, b"");
-        assert_eq!(out.status.code(), Some(1), "{args:?}: {}", String::from_utf8_lossy(&out.stdout));
+        assert_eq!(
+            out.status.code(),
+            Some(1),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&out.stdout)
+        );
         assert!(out.stdout.is_empty());
         String::from_utf8(out.stderr).unwrap()
     }
@@ -54,29 +68,82 @@ fn work(cli: &Cli, folder: &Path) {
     cli.ok(&["files", "write", "--create", "/a/b/f"], "hello");
     cli.ok(&["files", "write", "--offset", "5", "/a/b/f"], " world");
     assert_eq!(cli.ok(&["files", "read", "/a/b/f"], ""), "hello world");
-    assert_eq!(cli.ok(&["files", "read", "-o", "6", "-n", "3", "/a/b/f"], ""), "wor");
+    assert_eq!(
+        cli.ok(&["files", "read", "-o", "6", "-n", "3", "/a/b/f"], ""),
+        "wor"
+    );
     let file = folder.join("file");
     fs::write(&file, "from a file").unwrap();
-    cli.ok(&["files", "write", "-e", "-p", "/x/y/z", file.to_str().unwrap()], "");
-    let added = cli.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    cli.ok(
+        &[
+            "files",
+            "write",
+            "-e",
+            "-p",
+            "/x/y/z",
+            file.to_str().unwrap(),
+        ],
+        "",
+    );
+    let added = cli.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     cli.ok(&["files", "cp", &format!("/ipfs/{added}"), "/a/"], "");
     let entries = cli.json(&["files", "ls", "-l", "/a"]);
-    assert_eq!(entries["entries"][0], json!({"name": added, "type": "file", "size": 11, "cid": added}));
+    assert_eq!(
+        entries["entries"][0],
+        json!({"name": added, "type": "file", "size": 11, "cid": added})
+    );
     assert_eq!(entries["entries"][1]["type"], "directory");
     cli.ok(&["files", "mv", &format!("/a/{added}"), "/a/named"], "");
     // `add --to-files`, to a path or into a directory: without a pin only the tree protects the content.
     cli.ok(&["files", "mkdir", "/to"], "");
     let file = file.to_str().unwrap();
-    cli.ok(&["add", "--pin=false", "--to-files", "/to/", "--cid-version=1", file], "");
-    cli.ok(&["add", "--pin=false", "--to-files", "/to/other", "--chunker=size-4", file], "");
+    cli.ok(
+        &[
+            "add",
+            "--pin=false",
+            "--to-files",
+            "/to/",
+            "--cid-version=1",
+            file,
+        ],
+        "",
+    );
+    cli.ok(
+        &[
+            "add",
+            "--pin=false",
+            "--to-files",
+            "/to/other",
+            "--chunker=size-4",
+            file,
+        ],
+        "",
+    );
     cli.ok(&["repo", "gc"], "");
     assert_eq!(cli.ok(&["files", "ls", "/to"], ""), "file\nother\n");
     assert_eq!(cli.ok(&["files", "read", "/to/other"], ""), "from a file");
-    assert!(cli.fails(&["add", "--to-files", "/to/", file]).contains("/to/file"));
+    assert!(
+        cli.fails(&["add", "--to-files", "/to/", file])
+            .contains("/to/file")
+    );
     let text = cli.fails(&["add", "--to-files", "/none/", file]);
-    assert!(text.contains(&format!("file is added as {added}")) && text.contains("files mkdir"), "{text}");
-    assert_eq!(cli.run(&["add", "--only-hash", "--to-files", "/x", file], b"").status.code(), Some(2));
-    assert!(cli.fails(&["add", "--to-files", "/x", "-"]).contains("--stdin-name"));
+    assert!(
+        text.contains(&format!("file is added as {added}")) && text.contains("files mkdir"),
+        "{text}"
+    );
+    assert_eq!(
+        cli.run(&["add", "--only-hash", "--to-files", "/x", file], b"")
+            .status
+            .code(),
+        Some(2)
+    );
+    assert!(
+        cli.fails(&["add", "--to-files", "/x", "-"])
+            .contains("--stdin-name")
+    );
     cli.ok(&["files", "rm", "-r", "/to"], "");
     assert_eq!(cli.ok(&["files", "ls", "/a"], ""), "b\nnamed\n");
     cli.ok(&["files", "cp", "/a", "/copy"], "");
@@ -84,32 +151,67 @@ fn work(cli: &Cli, folder: &Path) {
     assert_eq!(cli.ok(&["files", "read", "/copy/b/f"], ""), "hello world");
 
     cli.ok(&["files", "chmod", "0640", "/copy/named"], "");
-    cli.ok(&["files", "touch", "--mtime", "1630937926", "/copy/named"], "");
+    cli.ok(
+        &["files", "touch", "--mtime", "1630937926", "/copy/named"],
+        "",
+    );
     let shown = cli.ok(&["files", "stat", "/copy/named"], "");
-    assert!(shown.contains("Mode: -rw-r----- (0640)\nMtime: 6 Sep 2021, 14:18:46 UTC\n"), "{shown}");
+    assert!(
+        shown.contains("Mode: -rw-r----- (0640)\nMtime: 6 Sep 2021, 14:18:46 UTC\n"),
+        "{shown}"
+    );
     cli.ok(&["files", "chcid", "--cid-version", "1", "/copy"], "");
     let stat = cli.json(&["files", "stat", "--with-local", "/copy"]);
-    assert!(stat["cid"].as_str().unwrap().starts_with("bafybei"), "{stat}");
-    assert_eq!((&stat["type"], &stat["local"]), (&json!("directory"), &json!(true)));
+    assert!(
+        stat["cid"].as_str().unwrap().starts_with("bafybei"),
+        "{stat}"
+    );
+    assert_eq!(
+        (&stat["type"], &stat["local"]),
+        (&json!("directory"), &json!(true))
+    );
     assert_eq!(stat["size_local"], stat["cumulative_size"]);
 
-    assert!(cli.fails(&["files", "read", "/nothing"]).contains("file does not exist"));
-    assert!(cli.fails(&["files", "mkdir", "/none/b"]).contains("/none; make it by 'files mkdir -p'"));
-    assert!(cli.fails(&["files", "write", "/none", file]).contains("/none; --create makes it"));
-    assert!(cli.fails(&["files", "rm", "/copy"]).contains("use -r to remove directories"));
+    assert!(
+        cli.fails(&["files", "read", "/nothing"])
+            .contains("file does not exist")
+    );
+    assert!(
+        cli.fails(&["files", "mkdir", "/none/b"])
+            .contains("/none; make it by 'files mkdir -p'")
+    );
+    assert!(
+        cli.fails(&["files", "write", "/none", file])
+            .contains("/none; --create makes it")
+    );
+    assert!(
+        cli.fails(&["files", "rm", "/copy"])
+            .contains("use -r to remove directories")
+    );
     // An IPFS path instead of a path of the tree.
     let content = format!("/ipfs/{added}");
     let content = content.as_str();
-    let commands: [&[&str]; 5] =
-        [&["mv", content, "/x"], &["ls", content], &["read", content], &["rm", content], &["cp", "/copy", content]];
+    let commands: [&[&str]; 5] = [
+        &["mv", content, "/x"],
+        &["ls", content],
+        &["read", content],
+        &["rm", content],
+        &["cp", "/copy", content],
+    ];
     for subcommand in commands {
         let text = cli.fails(&[&["files"], subcommand].concat());
-        assert!(text.contains("'files cp' puts it there"), "{subcommand:?}: {text}");
+        assert!(
+            text.contains("'files cp' puts it there"),
+            "{subcommand:?}: {text}"
+        );
     }
     assert!(cli.fails(&["files", "chroot"]).contains("--confirm"));
     let root = cli.ok(&["files", "flush"], "");
     let changed = cli.json(&["files", "chroot", "--confirm"]);
-    assert_eq!((changed["old"].as_str().unwrap(), &changed["new"]), (root.trim(), &json!(EMPTY)));
+    assert_eq!(
+        (changed["old"].as_str().unwrap(), &changed["new"]),
+        (root.trim(), &json!(EMPTY))
+    );
     cli.ok(&["files", "chroot", "--confirm", root.trim()], "");
     assert_eq!(cli.ok(&["files", "ls"], ""), "copy\n");
 }
@@ -119,8 +221,16 @@ fn the_files_tree_works_with_and_without_a_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let alone = folder.path().join("alone");
     let (repo, at) = (folder.path().join("served"), alone.to_str().unwrap());
-    Cli { to: &["--repo", at] }.ok(&["init"], "");
-    work(&Cli { to: &["--repo", at] }, folder.path());
+    Cli {
+        to: &["--repo", at],
+    }
+    .ok(&["init"], "");
+    work(
+        &Cli {
+            to: &["--repo", at],
+        },
+        folder.path(),
+    );
     let daemon = Daemon::start(&repo, &Start::default());
     let to = ["--api-url", daemon.api.as_str()];
     let cli = Cli { to: &to };
@@ -128,7 +238,9 @@ fn the_files_tree_works_with_and_without_a_daemon() {
     // A clean stop persists unflushed changes.
     cli.ok(&["files", "mkdir", "--flush=false", "/unflushed"], "");
     let repo = daemon.stop();
-    let after = Cli { to: &["--repo", repo.to_str().unwrap()] };
+    let after = Cli {
+        to: &["--repo", repo.to_str().unwrap()],
+    };
     assert_eq!(after.ok(&["files", "ls"], ""), "copy\nunflushed\n");
 }
 
@@ -137,7 +249,9 @@ fn the_files_tree_works_with_and_without_a_daemon() {
 fn mv_creates_parents_on_request() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
-    let cli = Cli { to: &["--api-url", &daemon.api] };
+    let cli = Cli {
+        to: &["--api-url", &daemon.api],
+    };
     cli.ok(&["files", "write", "--create", "/a"], "moved");
     cli.ok(&["files", "write", "--create", "/b"], "stays");
     let ask = |query: &str| http(&daemon, &format!("POST /api/v0/files/{query}"), &[], "");
@@ -147,8 +261,13 @@ fn mv_creates_parents_on_request() {
     assert_eq!(cli.ok(&["files", "ls"], ""), "b\nx\n");
     // With several sources, the second is not mistaken for the destination.
     for subcommand in ["mv", "cp"] {
-        let (status, _, body) = ask(&format!("{subcommand}?arg=/x/y/a&arg=/b&arg=/x/&force=true"));
-        assert!(status == 500 && body.contains("3 paths"), "{status}: {body}");
+        let (status, _, body) = ask(&format!(
+            "{subcommand}?arg=/x/y/a&arg=/b&arg=/x/&force=true"
+        ));
+        assert!(
+            status == 500 && body.contains("3 paths"),
+            "{status}: {body}"
+        );
     }
     assert_eq!(cli.ok(&["files", "read", "/b"], ""), "stays");
 }

@@ -39,34 +39,66 @@ fn socket_address(daemon: &Daemon) -> SocketAddr {
 /// Most memory that a process had, in MiB.
 fn peak(daemon: &Daemon) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", daemon.child.id())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().split(' ').next().unwrap().parse::<u64>().unwrap() / 1024
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .unwrap();
+    line.trim()
+        .split(' ')
+        .next()
+        .unwrap()
+        .parse::<u64>()
+        .unwrap()
+        / 1024
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_idle_quic_connection_takes_little_memory() {
     const PEERS: u64 = 150;
-    let (folder, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let (folder, runtime) = (
+        tempfile::tempdir().unwrap(),
+        tokio::runtime::Runtime::new().unwrap(),
+    );
     let settings = folder.path().join("config.yaml");
     fs::write(&settings, "swarm:\n  idle_timeout: 1h\n").unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
     let daemon = Daemon::start(
         &folder.path().join("repo"),
-        &Start { namespace: "idle", swarm: QUIC, extra, ..Start::default() },
+        &Start {
+            namespace: "idle",
+            swarm: QUIC,
+            extra,
+            ..Start::default()
+        },
     );
     let mut open = Vec::new();
     let mut peak_with_more_peers = || {
         for _ in 0..PEERS {
             open.push(runtime.block_on(async {
-                let mut transport = quic::tokio::Transport::new(quic::Config::new(&Keypair::generate_ed25519()));
-                let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
-                let connection = transport.dial(daemon.address().parse().unwrap(), options).unwrap().await.unwrap();
+                let mut transport =
+                    quic::tokio::Transport::new(quic::Config::new(&Keypair::generate_ed25519()));
+                let options = DialOpts {
+                    role: Endpoint::Dialer,
+                    port_use: PortUse::New,
+                };
+                let connection = transport
+                    .dial(daemon.address().parse().unwrap(), options)
+                    .unwrap()
+                    .await
+                    .unwrap();
                 (transport, connection)
             }));
         }
-        let listed = || String::from_utf8(daemon.ok(&["swarm", "peers"])).unwrap().matches("/quic-v1").count();
-        eventually("all peers are connected", || (listed() == open.len()).then(|| peak(&daemon)))
+        let listed = || {
+            String::from_utf8(daemon.ok(&["swarm", "peers"]))
+                .unwrap()
+                .matches("/quic-v1")
+                .count()
+        };
+        eventually("all peers are connected", || {
+            (listed() == open.len()).then(|| peak(&daemon))
+        })
     };
     // The first ones also load the code.
     let before = peak_with_more_peers();
@@ -79,10 +111,16 @@ fn an_idle_quic_connection_takes_little_memory() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start { namespace: "unfinished", swarm: QUIC, ..Start::default() };
-    let [server, client] = ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
+    let start = Start {
+        namespace: "unfinished",
+        swarm: QUIC,
+        ..Start::default()
+    };
+    let [server, client] =
+        ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
     let (target, keypair) = (socket_address(&server), Keypair::generate_ed25519());
-    let tls = QuicClientConfig::try_from(libp2p::tls::make_client_config(&keypair, None).unwrap()).unwrap();
+    let tls = QuicClientConfig::try_from(libp2p::tls::make_client_config(&keypair, None).unwrap())
+        .unwrap();
     let config = quinn_proto::ClientConfig::new(Arc::new(tls));
     let mut endpoint = quinn_proto::Endpoint::new(Arc::default(), None, false, None);
     // No time passes for these connections.
@@ -92,7 +130,9 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     // More than `swarm.pending_connections`. As if their senders were forged, they ignore the answer.
     for _ in 0..400 {
-        let (_, mut connection) = endpoint.connect(now, config.clone(), target, "127.0.0.1").unwrap();
+        let (_, mut connection) = endpoint
+            .connect(now, config.clone(), target, "127.0.0.1")
+            .unwrap();
         let mut packet = Vec::new();
         // The first packet begins a handshake, even if the TLS hello continues in a second.
         let first = connection.poll_transmit(now, 1, &mut packet).unwrap();
@@ -111,16 +151,24 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start { namespace: "flood", ..Start::default() };
-    let [server, client] = ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
+    let start = Start {
+        namespace: "flood",
+        ..Start::default()
+    };
+    let [server, client] =
+        ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
     client.json(&["connect", &server.address()]);
     let add = |name: &str| {
         let file = folder.path().join(name);
         let seed = name.len() as u64;
-        let bytes: Vec<u8> =
-            (0..BYTES as u64 / 8).flat_map(|n| (n ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes()).collect();
+        let bytes: Vec<u8> = (0..BYTES as u64 / 8)
+            .flat_map(|n| (n ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes())
+            .collect();
         fs::write(&file, bytes).unwrap();
-        server.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned()
+        server.json(&["add", file.to_str().unwrap()])["cid"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     };
     let (quiet, loud) = (add("quiet"), add("in a flood"));
     let fetch = |cid: &str| timed(|| client.json(&["pin", "add", cid])).1;
@@ -138,7 +186,9 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
                     if number >= ATTEMPTS && done.load(Ordering::Relaxed) {
                         return;
                     }
-                    if let Ok(mut stream) = TcpStream::connect_timeout(&target, Duration::from_secs(1)) {
+                    if let Ok(mut stream) =
+                        TcpStream::connect_timeout(&target, Duration::from_secs(1))
+                    {
                         // Every third says nothing at all.
                         if number % 3 > 0 {
                             let _ = stream.write_all(&[number as u8; 4096]);
@@ -162,6 +212,9 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
     );
     assert!(grown < 64, "the server's memory grew by {grown} MiB");
     // Four threads that do nothing but connect leave an honest peer less of two cores; the guard is generous.
-    assert!(flooded < alone * 8 + Duration::from_secs(5), "{alone:?} alone, {flooded:?} in the flood");
+    assert!(
+        flooded < alone * 8 + Duration::from_secs(5),
+        "{alone:?} alone, {flooded:?} in the flood"
+    );
     assert!(client.json(&["ping", &server.peer, "-n", "1"]).is_object());
 }

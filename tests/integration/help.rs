@@ -62,15 +62,29 @@ struct Page {
 }
 
 fn help(command: &[String]) -> String {
-    let out = binary().args(command).arg("--help").env("COLUMNS", "100").output().unwrap();
-    assert!(out.status.success(), "{command:?}: {}", String::from_utf8_lossy(&out.stderr));
+    let out = binary()
+        .args(command)
+        .arg("--help")
+        .env("COLUMNS", "100")
+        .output()
+        .unwrap();
+    assert!(
+        out.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     String::from_utf8(out.stdout).unwrap()
 }
 
 /// The lines of a section, without the two spaces before them.
 fn section<'a>(text: &'a str, title: &str) -> Vec<&'a str> {
     let lines = text.lines().skip_while(|line| *line != title).skip(1);
-    lines.map_while(|line| line.strip_prefix("  ").filter(|line| !line.trim().is_empty())).collect()
+    lines
+        .map_while(|line| {
+            line.strip_prefix("  ")
+                .filter(|line| !line.trim().is_empty())
+        })
+        .collect()
 }
 
 /// All pages, the root's first.
@@ -79,16 +93,36 @@ fn pages() -> Vec<Page> {
     while let Some(command) = open.pop() {
         let text = help(&command);
         let titles = text.lines().filter(|line| line.ends_with("Commands:"));
-        let names = titles.flat_map(|title| section(&text, title)).filter(|line| !line.starts_with(' '));
-        let below: Vec<String> = names.map(|line| line.split(' ').next().unwrap().to_owned()).collect();
+        let names = titles
+            .flat_map(|title| section(&text, title))
+            .filter(|line| !line.starts_with(' '));
+        let below: Vec<String> = names
+            .map(|line| line.split(' ').next().unwrap().to_owned())
+            .collect();
         let below: Vec<String> = below.into_iter().filter(|name| name != "help").collect();
-        open.extend(below.iter().map(|name| [command.as_slice(), std::slice::from_ref(name)].concat()));
-        let examples = section(&text, "Examples:").into_iter().filter(|line| line.contains("ipfs-kit"));
+        open.extend(
+            below
+                .iter()
+                .map(|name| [command.as_slice(), std::slice::from_ref(name)].concat()),
+        );
+        let examples = section(&text, "Examples:")
+            .into_iter()
+            .filter(|line| line.contains("ipfs-kit"));
         // Its description follows after two spaces.
-        let examples = examples.map(|line| line.split("  ").next().unwrap().trim().to_owned()).collect();
-        pages.push(Page { command, below, examples });
+        let examples = examples
+            .map(|line| line.split("  ").next().unwrap().trim().to_owned())
+            .collect();
+        pages.push(Page {
+            command,
+            below,
+            examples,
+        });
     }
-    assert!(pages.len() > 60 && pages[0].below.iter().any(|command| command == "add"), "help is read: {}", pages.len());
+    assert!(
+        pages.len() > 60 && pages[0].below.iter().any(|command| command == "add"),
+        "help is read: {}",
+        pages.len()
+    );
     pages
 }
 
@@ -127,7 +161,8 @@ impl World {
             "tree/2024",
             "second",
         ];
-        dirs.iter().for_each(|dir| fs::create_dir_all(template.join(dir)).unwrap());
+        dirs.iter()
+            .for_each(|dir| fs::create_dir_all(template.join(dir)).unwrap());
         for file in [
             "notes.txt",
             "report.txt",
@@ -144,14 +179,31 @@ impl World {
             "tree/2024/x",
             "second/notes.txt",
         ] {
-            fs::write(template.join(file), format!("the content of {file}\n").repeat(20)).unwrap();
+            fs::write(
+                template.join(file),
+                format!("the content of {file}\n").repeat(20),
+            )
+            .unwrap();
         }
-        fs::write(template.join("value.json"), r#"{"album": [{"title": "summer"}]}"#).unwrap();
+        fs::write(
+            template.join("value.json"),
+            r#"{"album": [{"title": "summer"}]}"#,
+        )
+        .unwrap();
         fs::write(template.join("tasks.jsonl"), r#"{"kind": "noop"}"#).unwrap();
         fs::write(template.join("site.yaml"), "logging:\n  level: info\n").unwrap();
         let ok = |args: &[&str]| {
-            let out = binary().current_dir(&template).args(["--repo", "repo"]).args(args).output().unwrap();
-            assert!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
+            let out = binary()
+                .current_dir(&template)
+                .args(["--repo", "repo"])
+                .args(args)
+                .output()
+                .unwrap();
+            assert!(
+                out.status.success(),
+                "{args:?}: {}",
+                String::from_utf8_lossy(&out.stderr)
+            );
             out.stdout
         };
         let text = |args: &[&str]| String::from_utf8(ok(args)).unwrap().trim_end().to_owned();
@@ -161,18 +213,45 @@ impl World {
         let second_cid = text(&["add", "-q", "-r", "second"]);
         let file_cid = text(&["add", "-q", "report.txt"]);
         let value_cid = text(&["dag", "put", "value.json"]);
-        fs::write(template.join("value.cbor"), ok(&["dag", "get", &value_cid, "--output-codec", "dag-cbor"])).unwrap();
-        for (name, cid) in [("photos.car", &folder_cid), ("more.car", &second_cid), ("part.car", &file_cid)] {
+        fs::write(
+            template.join("value.cbor"),
+            ok(&["dag", "get", &value_cid, "--output-codec", "dag-cbor"]),
+        )
+        .unwrap();
+        for (name, cid) in [
+            ("photos.car", &folder_cid),
+            ("more.car", &second_cid),
+            ("part.car", &file_cid),
+        ] {
             fs::write(template.join(name), ok(&["dag", "export", cid])).unwrap();
         }
-        for dir in ["/photos/2025", "/photos/2024", "/drafts", "/sent", "/backup", "/notes"] {
+        for dir in [
+            "/photos/2025",
+            "/photos/2024",
+            "/drafts",
+            "/sent",
+            "/backup",
+            "/notes",
+        ] {
             ok(&["files", "mkdir", "-p", dir]);
         }
         let kubo = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kubo-repo.tar.gz");
-        let unpacked = Command::new("tar").arg("-xzf").arg(kubo).arg("-C").arg(&template).status().unwrap();
+        let unpacked = Command::new("tar")
+            .arg("-xzf")
+            .arg(kubo)
+            .arg("-C")
+            .arg(&template)
+            .status()
+            .unwrap();
         assert!(unpacked.success());
         fs::rename(template.join("kubo"), template.join(".ipfs")).unwrap();
-        for file in ["/a/b", "/drafts/letter", "/data.bin", "/notes.txt", "/notes/now.txt"] {
+        for file in [
+            "/a/b",
+            "/drafts/letter",
+            "/data.bin",
+            "/notes.txt",
+            "/notes/now.txt",
+        ] {
             ok(&["files", "write", "--create", "--parents", file, "film.mkv"]);
         }
         // With the files tree as it is now: an import puts no other one in its place.
@@ -184,12 +263,18 @@ impl World {
         let text_cid = added["cid"].as_str().unwrap().to_owned();
         eventually("the text's provider is found", || {
             let found = master.run(&["routing", "findprovs", &text_cid, "-n", "1"]);
-            String::from_utf8_lossy(&found.stdout).contains(&worker.peer).then_some(())
+            String::from_utf8_lossy(&found.stdout)
+                .contains(&worker.peer)
+                .then_some(())
         });
-        let task =
-            master.json(&["task", "submit", "word-count", &text_cid, "--wait"])["id"].as_str().unwrap().to_owned();
-        let token =
-            master.json(&["cluster", "token", "create", "--role", "worker"])["token"].as_str().unwrap().to_owned();
+        let task = master.json(&["task", "submit", "word-count", &text_cid, "--wait"])["id"]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        let token = master.json(&["cluster", "token", "create", "--role", "worker"])["token"]
+            .as_str()
+            .unwrap()
+            .to_owned();
         World {
             namespace: cluster.namespace.clone(),
             member: master.address(),
@@ -213,13 +298,21 @@ impl World {
         let host: Vec<&str> = member.split('/').collect();
         let host_port = format!("{}:{}", host[2], host[4]);
         let text = example
-            .replace("--api-url OTHER", &format!("--api-url {}", self.leecher_api))
+            .replace(
+                "--api-url OTHER",
+                &format!("--api-url {}", self.leecher_api),
+            )
             .replace("/ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...", member)
             .replace("12D3Koo...", host[6])
             .replace("192.168.1.7:4001", &host_port)
             .replace("127.0.0.1:5001", &self.leecher_api)
             .replace("/data/ipfs", "data-ipfs");
-        let cid = match page.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        let cid = match page
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             _ if online => &self.text_cid,
             ["dag", "get" | "resolve"] => &self.value_cid,
             ["cat"] => &self.file_cid,
@@ -236,53 +329,98 @@ impl World {
         };
         let words = Regex::new(r"\b[A-Z][A-Z0-9]+\b").unwrap();
         // Names of files and units are no words of ours.
-        let text = words
-            .replace_all(&text, |found: &Captures| if found[0].len() > 5 { found[0].to_owned() } else { word(found) });
+        let text = words.replace_all(&text, |found: &Captures| {
+            if found[0].len() > 5 {
+                found[0].to_owned()
+            } else {
+                word(found)
+            }
+        });
         // Last, because a token may have words like those of the examples.
         text.replace("ipk1_...", &self.token)
     }
 
     /// Runs one example in a copy of the folder.
     fn run(&self, number: usize, page: &Page, example: &str) -> Result<(), String> {
-        let commands = Regex::new(r"ipfs-kit((?: --?[a-z-]+ [^ |]+)*?) ([a-z][a-z-]*)(?: ([a-z][a-z-]*))?").unwrap();
+        let commands =
+            Regex::new(r"ipfs-kit((?: --?[a-z-]+ [^ |]+)*?) ([a-z][a-z-]*)(?: ([a-z][a-z-]*))?")
+                .unwrap();
         let called = commands.captures(example).ok_or("no command in it")?;
-        let (command, sub) = (called[2].to_owned(), called.get(3).map_or("", |sub| sub.as_str()));
+        let (command, sub) = (
+            called[2].to_owned(),
+            called.get(3).map_or("", |sub| sub.as_str()),
+        );
         let at = self.folder.path().join(format!("run-{number}"));
         copied(&self.template, &at);
         let online = [
-            "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping", "provide", "routing",
-            "swarm", "task", "backend", "log", "route", "share", "status", "ui",
+            "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping",
+            "provide", "routing", "swarm", "task", "backend", "log", "route", "share", "status",
+            "ui",
         ]
         .contains(&command.as_str())
             || command == "mcp"
             || example.contains("--heal");
         let filled = self.filled(&page.command, example, online);
         let mut shell = Command::new("bash");
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_"))
+        {
             shell.env_remove(name);
         }
-        let bin = Path::new(&crate::common::binary_path()).parent().unwrap().to_owned();
-        let path = std::env::join_paths(
-            std::iter::once(bin).chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
-        );
-        shell.env("PATH", path.unwrap()).env("HOME", &at).env("IPFS_KIT_PATH", at.join("repo")).current_dir(&at);
-        shell.stdin(Stdio::null()).args(["-e", "-o", "pipefail", "-c"]);
+        let bin = Path::new(&crate::common::binary_path())
+            .parent()
+            .unwrap()
+            .to_owned();
+        let path = std::env::join_paths(std::iter::once(bin).chain(std::env::split_paths(
+            &std::env::var_os("PATH").unwrap_or_default(),
+        )));
+        shell
+            .env("PATH", path.unwrap())
+            .env("HOME", &at)
+            .env("IPFS_KIT_PATH", at.join("repo"))
+            .current_dir(&at);
+        shell
+            .stdin(Stdio::null())
+            .args(["-e", "-o", "pipefail", "-c"]);
         if ["daemon", "master", "worker", "leecher"].contains(&command.as_str()) {
             return self.becomes_ready(shell, &filled);
         }
         // A member that founds a cluster must be in none.
-        let alone = (command == "cluster" && sub == "init")
-            .then(|| Daemon::start(&at.join("alone"), &Start { namespace: &self.namespace, ..Start::default() }));
+        let alone = (command == "cluster" && sub == "init").then(|| {
+            Daemon::start(
+                &at.join("alone"),
+                &Start {
+                    namespace: &self.namespace,
+                    ..Start::default()
+                },
+            )
+        });
         let alone = alone.or_else(|| (command == "plugin").then(|| crate::plugins::start(&at, "")));
         if let Some(daemon) = &alone {
             shell.env("IPFS_KIT_API_URL", &daemon.api);
         } else if online {
             // Only a master makes tokens, and no node connects to itself.
-            shell.env("IPFS_KIT_API_URL", if command == "cluster" { &self.master_api } else { &self.leecher_api });
+            shell.env(
+                "IPFS_KIT_API_URL",
+                if command == "cluster" {
+                    &self.master_api
+                } else {
+                    &self.leecher_api
+                },
+            );
         }
         for before in self.before(&page.command, &filled) {
-            let done = binary().arg("--repo").arg(at.join("repo")).args(&before).output().unwrap();
-            assert!(done.status.success(), "before {filled}: {before:?}: {}", String::from_utf8_lossy(&done.stderr));
+            let done = binary()
+                .arg("--repo")
+                .arg(at.join("repo"))
+                .args(&before)
+                .output()
+                .unwrap();
+            assert!(
+                done.status.success(),
+                "before {filled}: {before:?}: {}",
+                String::from_utf8_lossy(&done.stderr)
+            );
         }
         // What another program makes of JSON is its own affair; it must be JSON.
         let (line, json) = match filled.split_once(" | jq") {
@@ -305,8 +443,17 @@ impl World {
 
     /// What has to be so before an example can do what it says.
     fn before(&self, page: &[String], line: &str) -> Vec<Vec<&str>> {
-        let (folder, second, file) = (self.folder_cid.as_str(), self.second_cid.as_str(), self.file_cid.as_str());
-        match page.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        let (folder, second, file) = (
+            self.folder_cid.as_str(),
+            self.second_cid.as_str(),
+            self.file_cid.as_str(),
+        );
+        match page
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
             ["files", ..] if line.contains("mkdir") => vec![vec!["files", "rm", "-r", "/photos"]],
             ["files"] => vec![vec!["files", "mkdir", "/photos/2026"]],
             ["pin", "add"] => vec![vec!["pin", "rm", folder]],
@@ -315,7 +462,14 @@ impl World {
             ["block", "rm"] => vec![vec!["pin", "rm", folder, file]],
             ["dataset" | "model", ..] => vec![
                 vec!["dataset", "push", "pets", folder],
-                vec!["model", "push", "classifier", second, "--alias", "production"],
+                vec![
+                    "model",
+                    "push",
+                    "classifier",
+                    second,
+                    "--alias",
+                    "production",
+                ],
             ],
             _ => Vec::new(),
         }
@@ -323,40 +477,68 @@ impl World {
 
     /// A daemon is right when it says that it is ready and ends when it is told to.
     fn becomes_ready(&self, mut shell: Command, line: &str) -> Result<(), String> {
-        shell.env("IPFS_KIT_SWARM_LISTEN", "/ip4/127.0.0.1/tcp/0").env("IPFS_KIT_API_ADDRESS", "127.0.0.1:0");
+        shell
+            .env("IPFS_KIT_SWARM_LISTEN", "/ip4/127.0.0.1/tcp/0")
+            .env("IPFS_KIT_API_ADDRESS", "127.0.0.1:0");
         shell.env("IPFS_KIT_DHT_NAMESPACE", &self.namespace);
-        let mut child =
-            shell.arg(format!("exec {line}")).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut child = shell
+            .arg(format!("exec {line}"))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
         let pid = rustix::process::Pid::from_child(&child);
         let stop = || rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        let mut said = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let mut said = BufReader::new(child.stdout.take().unwrap())
+            .lines()
+            .map_while(Result::ok);
         let ready = said.any(|line| line == "Daemon is ready");
         let _ = stop();
         let out = child.wait_with_output().unwrap();
         match ready && out.status.success() {
             true => Ok(()),
-            false => Err(format!("{line}: {}: {}", out.status, String::from_utf8_lossy(&out.stderr))),
+            false => Err(format!(
+                "{line}: {}: {}",
+                out.status,
+                String::from_utf8_lossy(&out.stderr)
+            )),
         }
     }
 }
 
 fn copied(from: &Path, to: &Path) {
-    let out = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).output().unwrap();
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let out = Command::new("cp")
+        .args(["-a", "--sparse=always"])
+        .arg(from)
+        .arg(to)
+        .output()
+        .unwrap();
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn every_command_has_examples_that_do_what_they_say() {
     let pages = pages();
-    let without: Vec<_> =
-        pages.iter().filter(|page| page.examples.is_empty()).map(|page| page.command.join(" ")).collect();
+    let without: Vec<_> = pages
+        .iter()
+        .filter(|page| page.examples.is_empty())
+        .map(|page| page.command.join(" "))
+        .collect();
     assert!(without.is_empty(), "without an example: {without:?}");
     let cluster = Cluster::start(1, 1);
     let world = World::build(&cluster);
     let mut all = Vec::new();
     for page in &pages {
-        let elsewhere = |line: &str| ELSEWHERE.iter().any(|command| line.starts_with(&format!("ipfs-kit {command}")));
+        let elsewhere = |line: &str| {
+            ELSEWHERE
+                .iter()
+                .any(|command| line.starts_with(&format!("ipfs-kit {command}")))
+        };
         let here = page.examples.iter().filter(|line| !elsewhere(line));
         all.extend(here.map(|line| (page, line.clone())));
     }
@@ -366,16 +548,27 @@ fn every_command_has_examples_that_do_what_they_say() {
         for _ in 0..2 {
             scope.spawn(|| {
                 loop {
-                    let Some((number, (page, line))) = next.lock().unwrap().next() else { return };
+                    let Some((number, (page, line))) = next.lock().unwrap().next() else {
+                        return;
+                    };
                     if let Err(why) = world.run(number, page, line) {
-                        failed.lock().unwrap().push(format!("{} --help: {why}", page.command.join(" ")));
+                        failed
+                            .lock()
+                            .unwrap()
+                            .push(format!("{} --help: {why}", page.command.join(" ")));
                     }
                 }
             });
         }
     });
     let failed = failed.into_inner().unwrap();
-    assert!(failed.is_empty(), "{} of {} examples fail:\n{}", failed.len(), all.len(), failed.join("\n"));
+    assert!(
+        failed.is_empty(),
+        "{} of {} examples fail:\n{}",
+        failed.len(),
+        all.len(),
+        failed.join("\n")
+    );
 }
 
 #[test]
@@ -393,8 +586,14 @@ fn completions_know_every_command_and_shells_take_them() {
             assert!(text.contains(name.as_str()), "{shell} does not know {name}");
         }
         match Command::new(shell).arg("-n").arg(&file).output() {
-            Ok(out) => assert!(out.status.success(), "{shell}: {}", String::from_utf8_lossy(&out.stderr)),
-            Err(_) => loudly(&format!("LEFT OUT: there is no {shell} on this machine to read its completions")),
+            Ok(out) => assert!(
+                out.status.success(),
+                "{shell}: {}",
+                String::from_utf8_lossy(&out.stderr)
+            ),
+            Err(_) => loudly(&format!(
+                "LEFT OUT: there is no {shell} on this machine to read its completions"
+            )),
         }
     }
     // What bash offers behind each command that has commands below it.
@@ -410,9 +609,20 @@ fn completions_know_every_command_and_shells_take_them() {
         let offered = String::from_utf8_lossy(&out.stdout);
         let offered: Vec<&str> = offered.lines().collect();
         for name in &page.below {
-            assert!(offered.contains(&name.as_str()), "behind '{words}': {name} is not among {offered:?}");
+            assert!(
+                offered.contains(&name.as_str()),
+                "behind '{words}': {name} is not among {offered:?}"
+            );
         }
         assert!(offered.contains(&"--format"), "options too: {offered:?}");
     }
-    assert_eq!(binary().args(["completions", "tcsh"]).output().unwrap().status.code(), Some(2));
+    assert_eq!(
+        binary()
+            .args(["completions", "tcsh"])
+            .output()
+            .unwrap()
+            .status
+            .code(),
+        Some(2)
+    );
 }

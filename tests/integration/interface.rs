@@ -41,10 +41,14 @@ fn released() -> Released {
     });
 
     for added in later {
-        for (lists, added) in
-            [(&mut all.commands, added.commands), (&mut all.routes, added.routes), (&mut all.json, added.json)]
-        {
-            added.into_iter().for_each(|(name, items)| lists.entry(name).or_default().extend(items));
+        for (lists, added) in [
+            (&mut all.commands, added.commands),
+            (&mut all.routes, added.routes),
+            (&mut all.json, added.json),
+        ] {
+            added
+                .into_iter()
+                .for_each(|(name, items)| lists.entry(name).or_default().extend(items));
         }
         all.every_command.extend(added.every_command);
         all.aliases.extend(added.aliases);
@@ -59,32 +63,56 @@ fn takes_json(route: &str) -> bool {
 
 /// What is wrong with a command line, which is read up to `--help` and does nothing.
 fn refused(command: &str, words: &[String]) -> Option<String> {
-    let out = binary().args(command.split(' ')).args(words).arg("--help").output().unwrap();
+    let out = binary()
+        .args(command.split(' '))
+        .args(words)
+        .arg("--help")
+        .output()
+        .unwrap();
     let usage = format!("Usage: ipfs-kit {}", command.trim_start_matches("ipfs "));
     let shown = out.status.success() && String::from_utf8_lossy(&out.stdout).contains(&usage);
-    (!shown).then(|| format!("{command} {}: {}", words.join(" "), String::from_utf8_lossy(&out.stderr)))
+    (!shown).then(|| {
+        format!(
+            "{command} {}: {}",
+            words.join(" "),
+            String::from_utf8_lossy(&out.stderr)
+        )
+    })
 }
 
 #[test]
 #[ignore = "slow; .ci/run api runs it"]
 fn commands_take_the_flags_they_took() {
     let released = released();
-    assert!(refused("cat", &["--recursive".into()]).is_some(), "an unknown flag is noticed");
+    assert!(
+        refused("cat", &["--recursive".into()]).is_some(),
+        "an unknown flag is noticed"
+    );
     let mut failed = Vec::new();
     for (command, own) in &released.commands {
         let name = |flag: &str| flag.split(['=', '|']).next().unwrap().to_owned();
         let mut taken: BTreeSet<String> = own.iter().map(|flag| name(flag)).collect();
         // Its argument ROLE has always hidden the flag.
         taken.extend((command == "cluster set-role").then(|| "--role".to_owned()));
-        let shared = released.every_command.iter().filter(|flag| !taken.contains(&name(flag)));
-        let flags: Vec<Vec<&str>> = shared.chain(own).map(|flag| flag.split('|').collect()).collect();
+        let shared = released
+            .every_command
+            .iter()
+            .filter(|flag| !taken.contains(&name(flag)));
+        let flags: Vec<Vec<&str>> = shared
+            .chain(own)
+            .map(|flag| flag.split('|').collect())
+            .collect();
         // One run for all first spellings, one for all second ones: a flag may appear there once.
         for round in 0..flags.iter().map(Vec::len).max().unwrap_or(1).max(2) {
             let spelled = flags.iter().map(|spellings| {
                 let word = spellings[round.min(spellings.len() - 1)];
                 // Flags that are switches may say so.
                 let switch = round == 1 && word.starts_with('-') && !word.contains('=');
-                if switch { format!("{word}=true") } else { word.to_owned() }
+                if switch {
+                    format!("{word}=true")
+                } else {
+                    word.to_owned()
+                }
             });
             failed.extend(refused(command, &spelled.collect::<Vec<_>>()));
         }
@@ -95,22 +123,41 @@ fn commands_take_the_flags_they_took() {
 #[test]
 fn aliases_lead_to_the_same_commands() {
     for (alias, command) in released().aliases {
-        let out = binary().args(alias.split(' ')).arg("--help").output().unwrap();
+        let out = binary()
+            .args(alias.split(' '))
+            .arg("--help")
+            .output()
+            .unwrap();
         let help = String::from_utf8_lossy(&out.stdout);
-        assert!(help.contains(&format!("Usage: ipfs-kit {command}")), "`{alias}` is no longer `{command}`: {out:?}");
+        assert!(
+            help.contains(&format!("Usage: ipfs-kit {command}")),
+            "`{alias}` is no longer `{command}`: {out:?}"
+        );
     }
 }
 
 #[test]
 fn routes_answer_and_read_the_parameters_they_read() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start { namespace: "interface", ..Start::default() });
+    let daemon = Daemon::start(
+        &folder.path().join("repo"),
+        &Start {
+            namespace: "interface",
+            ..Start::default()
+        },
+    );
     daemon.json(&["cluster", "init"]);
     std::fs::create_dir(folder.path().join("dir")).unwrap();
     std::fs::write(folder.path().join("dir/f"), "{}").unwrap();
     let added = daemon.json(&["add", "-r", folder.path().join("dir").to_str().unwrap()]);
     let dir = added["cid"].as_str().unwrap();
-    let archive = http_bytes(&daemon, &format!("POST /api/v0/dag/export?arg={dir}"), &[], "").2;
+    let archive = http_bytes(
+        &daemon,
+        &format!("POST /api/v0/dag/export?arg={dir}"),
+        &[],
+        "",
+    )
+    .2;
     // Wrong whatever is expected: no flag, number, CID or path, and too long for a name.
     let nonsense = "nonsense".repeat(40);
 
@@ -118,12 +165,27 @@ fn routes_answer_and_read_the_parameters_they_read() {
         let request = route.replace("{dir}", dir).replace("{absent}", ABSENT);
         if takes_json(route) {
             let body = json!({ parameter: [&nonsense] }).to_string();
-            return http(&daemon, &request, &[("Content-Type", "application/json")], body);
+            return http(
+                &daemon,
+                &request,
+                &[("Content-Type", "application/json")],
+                body,
+            );
         }
-        let request = format!("{request}{}{parameter}={nonsense}", if request.contains('?') { '&' } else { '?' });
-        match route.split('?').next().unwrap().trim_start_matches("POST /api/v0/") {
+        let request = format!(
+            "{request}{}{parameter}={nonsense}",
+            if request.contains('?') { '&' } else { '?' }
+        );
+        match route
+            .split('?')
+            .next()
+            .unwrap()
+            .trim_start_matches("POST /api/v0/")
+        {
             "dag/import" => http(&daemon, &request, &[FORM], form("f", &archive)),
-            "add" | "block/put" | "dag/put" | "files/write" => http(&daemon, &request, &[FORM], form("f", b"{}")),
+            "add" | "block/put" | "dag/put" | "files/write" => {
+                http(&daemon, &request, &[FORM], form("f", b"{}"))
+            }
             _ => http(&daemon, &request, &[], ""),
         }
     };
@@ -151,21 +213,35 @@ fn routes_answer_and_read_the_parameters_they_read() {
 #[test]
 fn json_keys_and_their_types_are_what_they_were() {
     let page = include_str!("../../docs/reference/json.md");
-    let types = |text: &str| text.replace(" or ", ", ").split(", ").map(str::to_owned).collect::<BTreeSet<_>>();
+    let types = |text: &str| {
+        text.replace(" or ", ", ")
+            .split(", ")
+            .map(str::to_owned)
+            .collect::<BTreeSet<_>>()
+    };
     let mut failed = Vec::new();
     for (command, keys) in &released().json {
-        let heading = |line: &&str| line.starts_with("## ") && line.contains(&format!("`{command}`"));
-        let below = page.lines().skip_while(|line| !heading(line)).skip(1).take_while(|line| !line.starts_with('#'));
+        let heading =
+            |line: &&str| line.starts_with("## ") && line.contains(&format!("`{command}`"));
+        let below = page
+            .lines()
+            .skip_while(|line| !heading(line))
+            .skip(1)
+            .take_while(|line| !line.starts_with('#'));
         let rows: Vec<&str> = below.collect();
         let documented = |name: &str| {
-            let row = rows.iter().find_map(|row| row.strip_prefix(&format!("| `{name}` | ")));
+            let row = rows
+                .iter()
+                .find_map(|row| row.strip_prefix(&format!("| `{name}` | ")));
             row.and_then(|row| row.split(" |").next())
         };
         for key in keys {
             let (name, was) = key.split_once(": ").unwrap();
             let now = match name.split_once("[].") {
                 // The objects of the list repeat the keys beside it.
-                Some((list, key)) if documented(&format!("{list}[]")) == Some("object") => documented(key),
+                Some((list, key)) if documented(&format!("{list}[]")) == Some("object") => {
+                    documented(key)
+                }
                 _ if was == "list" => documented(&format!("{name}[]")).map(|_| was),
                 _ => documented(name).map(|now| if now == "any" { ANY } else { now }),
             };
@@ -174,7 +250,11 @@ fn json_keys_and_their_types_are_what_they_were() {
             }
         }
     }
-    assert!(failed.is_empty(), "docs/reference/json.md: {}", failed.join("\n"));
+    assert!(
+        failed.is_empty(),
+        "docs/reference/json.md: {}",
+        failed.join("\n")
+    );
 }
 
 #[test]
@@ -182,29 +262,52 @@ fn settings_are_read_from_the_file_and_from_their_variables() {
     let released = released();
     let mut file = json!({});
     for (name, [_, value]) in &released.settings {
-        let place = name.split('.').fold(&mut file, |place, level| &mut place[level]);
-        *place = value.parse::<u64>().map_or_else(|_| json!(value), |number| json!(number));
+        let place = name
+            .split('.')
+            .fold(&mut file, |place, level| &mut place[level]);
+        *place = value
+            .parse::<u64>()
+            .map_or_else(|_| json!(value), |number| json!(number));
     }
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("settings.json");
     std::fs::write(&path, file.to_string()).unwrap();
     let origins = |variables: bool| -> BTreeMap<String, String> {
         let mut command = binary();
-        command.env("IPFS_KIT_CONFIG", &path).args(["config", "show", "--format", "json"]);
+        command
+            .env("IPFS_KIT_CONFIG", &path)
+            .args(["config", "show", "--format", "json"]);
         if variables {
-            command.envs(released.settings.values().map(|[variable, value]| (variable, value)));
+            command.envs(
+                released
+                    .settings
+                    .values()
+                    .map(|[variable, value]| (variable, value)),
+            );
         }
         let out = command.output().unwrap();
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         let shown: Value = serde_json::from_slice(&out.stdout).unwrap();
         let text = |setting: &Value, key: &str| setting[key].as_str().unwrap().to_owned();
         let settings = shown["settings"].as_array().unwrap().iter();
-        settings.map(|setting| (text(setting, "key"), text(setting, "origin"))).collect()
+        settings
+            .map(|setting| (text(setting, "key"), text(setting, "origin")))
+            .collect()
     };
     let (from_file, from_variables) = (origins(false), origins(true));
     for (name, [variable, _]) in &released.settings {
         let (file, set) = (from_file.get(name), from_variables.get(name));
-        assert!(file.is_some_and(|origin| origin.contains("settings.json")), "{name} in the file: {file:?}");
-        assert!(set.is_some_and(|origin| origin.contains(variable)), "{name} in {variable}: {set:?}");
+        assert!(
+            file.is_some_and(|origin| origin.contains("settings.json")),
+            "{name} in the file: {file:?}"
+        );
+        assert!(
+            set.is_some_and(|origin| origin.contains(variable)),
+            "{name} in {variable}: {set:?}"
+        );
     }
 }

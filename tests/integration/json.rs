@@ -19,26 +19,50 @@ const TYPES: [&str; 6] = ["text", "number", "boolean", "null", "any", "object"];
 
 /// The page: its tables by command, and the commands that print no JSON.
 fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md")).unwrap();
-    let quoted = |line: &str| line.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
-    let (text, bytes) = text.split_once("## Commands without JSON").expect("the section is there");
+    let text = std::fs::read_to_string(
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md"),
+    )
+    .unwrap();
+    let quoted = |line: &str| {
+        line.split('`')
+            .skip(1)
+            .step_by(2)
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    let (text, bytes) = text
+        .split_once("## Commands without JSON")
+        .expect("the section is there");
     let mut tables = BTreeMap::new();
     let mut commands = Vec::new();
     for line in text.lines() {
         if let Some(heading) = line.strip_prefix("## ") {
             commands = quoted(heading);
             for command in &commands {
-                assert!(tables.insert(command.clone(), Keys::new()).is_none(), "'{command}' is on the page twice");
+                assert!(
+                    tables.insert(command.clone(), Keys::new()).is_none(),
+                    "'{command}' is on the page twice"
+                );
             }
         } else if line.starts_with("| `") {
             let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-            let [key, types, what] = cells[..] else { panic!("a row has three cells: {line}") };
+            let [key, types, what] = cells[..] else {
+                panic!("a row has three cells: {line}")
+            };
             let types: BTreeSet<String> = types.split(" or ").map(str::to_owned).collect();
-            assert!(types.iter().all(|t| TYPES.contains(&t.as_str())) && !what.is_empty(), "{line}");
+            assert!(
+                types.iter().all(|t| TYPES.contains(&t.as_str())) && !what.is_empty(),
+                "{line}"
+            );
             let key = quoted(key).remove(0);
             for command in &commands {
-                let table = tables.get_mut(command).expect("a table is below its command");
-                assert!(table.insert(key.clone(), types.clone()).is_none(), "{command}: '{key}' is there twice");
+                let table = tables
+                    .get_mut(command)
+                    .expect("a table is below its command");
+                assert!(
+                    table.insert(key.clone(), types.clone()).is_none(),
+                    "{command}: '{key}' is there twice"
+                );
             }
         }
     }
@@ -56,7 +80,11 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
         }
         Value::Object(map) => {
             for (key, value) in map {
-                let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+                let path = if path.is_empty() {
+                    key.clone()
+                } else {
+                    format!("{path}.{key}")
+                };
                 flatten(value, &path, known, out);
             }
             return;
@@ -66,7 +94,9 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
             if items.is_empty() && known.contains_key(&path) {
                 out.entry(path.clone()).or_default();
             }
-            items.iter().for_each(|item| flatten(item, &path, known, out));
+            items
+                .iter()
+                .for_each(|item| flatten(item, &path, known, out));
             return;
         }
         // The page has the type of a list's items, and says in words when the list is null.
@@ -78,7 +108,9 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
         Value::Number(_) => "number",
         Value::String(_) => "text",
     };
-    out.entry(path.to_owned()).or_default().insert(found.to_owned());
+    out.entry(path.to_owned())
+        .or_default()
+        .insert(found.to_owned());
 }
 
 /// Runs commands and keeps what they printed.
@@ -92,10 +124,18 @@ impl Printed {
     fn take(&mut self, command: &str, out: &Output) -> Value {
         let text = String::from_utf8_lossy(&out.stdout);
         let why = String::from_utf8_lossy(&out.stderr);
-        assert_eq!(text.lines().count(), 1, "'{command}' prints one object: {text}{why}");
-        let value: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("'{command}': {e}: {text}"));
+        assert_eq!(
+            text.lines().count(),
+            1,
+            "'{command}' prints one object: {text}{why}"
+        );
+        let value: Value =
+            serde_json::from_str(&text).unwrap_or_else(|e| panic!("'{command}': {e}: {text}"));
         assert!(value.is_object(), "'{command}': {value}");
-        let table = self.tables.get(command).unwrap_or_else(|| panic!("'{command}' is not on docs/reference/json.md"));
+        let table = self
+            .tables
+            .get(command)
+            .unwrap_or_else(|| panic!("'{command}' is not on docs/reference/json.md"));
         let mut found = Keys::new();
         flatten(&value, "", table, &mut found);
         for (key, types) in &found {
@@ -115,7 +155,10 @@ impl Printed {
     /// Runs a command whose words are `command`, then `args`.
     fn run(&mut self, base: &[&str], command: &str, args: &[&str]) -> Value {
         let mut run = binary();
-        run.args(base).args(command.split(' ')).args(args).args(["--format", "json"]);
+        run.args(base)
+            .args(command.split(' '))
+            .args(args)
+            .args(["--format", "json"]);
         self.take(command, &run.output().unwrap())
     }
 
@@ -124,9 +167,12 @@ impl Printed {
         let mut out = Vec::new();
         for (command, table) in &self.tables {
             let seen = self.seen.get(command);
-            let absent = table.keys().filter(|key| !seen.is_some_and(|seen| seen.contains_key(*key)));
+            let absent = table
+                .keys()
+                .filter(|key| !seen.is_some_and(|seen| seen.contains_key(*key)));
             // Only a spread pin has these, and `pinning::spread` checks them.
-            let absent = absent.filter(|key| !(command.starts_with("cluster pin ") && key.contains("parts.")));
+            let absent = absent
+                .filter(|key| !(command.starts_with("cluster pin ") && key.contains("parts.")));
             out.extend(absent.map(|key| format!("{command}: {key}")));
         }
         out
@@ -139,14 +185,20 @@ fn write(at: &Path, bytes: impl AsRef<[u8]>) -> String {
 }
 
 fn text(value: &Value, key: &str) -> String {
-    value[key].as_str().unwrap_or_else(|| panic!("{key}: {value}")).to_owned()
+    value[key]
+        .as_str()
+        .unwrap_or_else(|| panic!("{key}: {value}"))
+        .to_owned()
 }
 
 /// The commands of which `--help` lists no further ones, below `words`.
 fn leaves(words: &[String], out: &mut BTreeSet<String>) {
     let help = binary().args(words).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
-    let listed = help.split("Commands:\n").skip(1).flat_map(|rest| rest.lines().take_while(|line| !line.is_empty()));
+    let listed = help
+        .split("Commands:\n")
+        .skip(1)
+        .flat_map(|rest| rest.lines().take_while(|line| !line.is_empty()));
     let below: Vec<&str> = listed
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
@@ -170,15 +222,24 @@ fn every_command_is_on_the_page_and_the_page_names_no_others() {
     all.insert("pin".into());
     let named: BTreeSet<String> = tables.keys().chain(&bytes).cloned().collect();
     let missing: Vec<_> = all.difference(&named).collect();
-    assert!(missing.is_empty(), "docs/reference/json.md does not say what these print: {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "docs/reference/json.md does not say what these print: {missing:?}"
+    );
     let strange: Vec<_> = named.difference(&all).collect();
-    assert!(strange.is_empty(), "docs/reference/json.md names commands there are none of: {strange:?}");
+    assert!(
+        strange.is_empty(),
+        "docs/reference/json.md names commands there are none of: {strange:?}"
+    );
 }
 
 #[test]
 fn what_commands_print_is_what_the_page_says() {
     let (tables, _) = page();
-    let mut printed = Printed { tables, seen: BTreeMap::new() };
+    let mut printed = Printed {
+        tables,
+        seen: BTreeMap::new(),
+    };
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let repo = at("repo").to_str().unwrap().to_owned();
@@ -191,20 +252,33 @@ fn what_commands_print_is_what_the_page_says() {
     for command in ["daemon", "worker", "leecher"] {
         daemon(&mut printed, &["--repo", &repo], command);
     }
-    daemon(&mut printed, &["--repo", at("master").to_str().unwrap()], "master");
+    daemon(
+        &mut printed,
+        &["--repo", at("master").to_str().unwrap()],
+        "master",
+    );
     printed.run(&[], "cluster secret", &[]);
     cluster(&mut printed, &at);
     members(&mut printed);
     demo(&mut printed, &at);
     let missing = printed.missing();
-    assert!(missing.is_empty(), "docs/reference/json.md says what no command printed: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "docs/reference/json.md says what no command printed: {missing:#?}"
+    );
 }
 
 fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     let mut run = |command: &str, args: &[&str]| printed.run(base, command, args);
     let name = text(&run("key gen", &["draft"]), "id");
     run("key rename", &["draft", "site"]);
-    let file = text(&run("key export", &["site", "-o", at("site.key").to_str().unwrap()]), "path");
+    let file = text(
+        &run(
+            "key export",
+            &["site", "-o", at("site.key").to_str().unwrap()],
+        ),
+        "path",
+    );
     run("key rm", &["site"]);
     run("key import", &["site", &file]);
     run("key list", &[]);
@@ -212,21 +286,46 @@ fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     run("key verify", &[&file, "-s", &signature]);
     run("name publish", &["-k", "site", "bafkqaaa"]);
     run("name resolve", &[&name]);
-    let record = write(&at("record"), binary().args(base).args(["name", "get", &name]).output().unwrap().stdout);
+    let record = write(
+        &at("record"),
+        binary()
+            .args(base)
+            .args(["name", "get", &name])
+            .output()
+            .unwrap()
+            .stdout,
+    );
     run("name inspect", &[&record, "--verify", &name]);
     run("name put", &[&name, &record]);
 }
 
 fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let daemon = crate::plugins::start(&at(""), "");
-    let mut run = |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+    let mut run =
+        |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
     for kind in ["dataset", "model"] {
-        run(&format!("{kind} push"), &["net", &write(&at("weights"), "1"), "--from", "bafkqaaa"]);
+        run(
+            &format!("{kind} push"),
+            &["net", &write(&at("weights"), "1"), "--from", "bafkqaaa"],
+        );
         run(&format!("{kind} tag"), &["net", "best"]);
         run(&format!("{kind} ls"), &[]);
         run(&format!("{kind} log"), &["net"]);
-        run(&format!("{kind} pull"), &["net", "-o", at(kind).to_str().unwrap()]);
-        run(&format!("{kind} push"), &["net", &write(&at("weights"), "2"), "--metric", "a=1", "--param", "b=2"]);
+        run(
+            &format!("{kind} pull"),
+            &["net", "-o", at(kind).to_str().unwrap()],
+        );
+        run(
+            &format!("{kind} push"),
+            &[
+                "net",
+                &write(&at("weights"), "2"),
+                "--metric",
+                "a=1",
+                "--param",
+                "b=2",
+            ],
+        );
         run(&format!("{kind} diff"), &["net@1", "net"]);
         run(&format!("{kind} rm"), &["net@1", "--force"]);
     }
@@ -237,11 +336,31 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 }
 
 fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let (server, key) = (crate::s3_server::Server::start(), write(&at("s3.key"), crate::s3_server::KEY));
-    let daemon = common::Daemon::start(&at("tiered"), &common::Start { namespace: "tiers", ..Default::default() });
-    let mut run = |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+    let (server, key) = (
+        crate::s3_server::Server::start(),
+        write(&at("s3.key"), crate::s3_server::KEY),
+    );
+    let daemon = common::Daemon::start(
+        &at("tiered"),
+        &common::Start {
+            namespace: "tiers",
+            ..Default::default()
+        },
+    );
+    let mut run =
+        |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
     for name in ["cold", "spare"] {
-        run("tier add", &[name, "s3://bucket", "--endpoint", &server.url, "--credentials-file", &key]);
+        run(
+            "tier add",
+            &[
+                name,
+                "s3://bucket",
+                "--endpoint",
+                &server.url,
+                "--credentials-file",
+                &key,
+            ],
+        );
     }
     run("tier rm", &["spare"]);
     let cid = text(&daemon.json(&["add", &key]), "cid");
@@ -262,13 +381,31 @@ fn keeping(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let repo = at("kept").to_str().unwrap().to_owned();
     let base = ["--repo", repo.as_str()];
     let file = write(&at("garbage"), "garbage");
-    for args in [&["init"][..], &["add", "--no-pin", &file], &["add", "--cid-version=1", &write(&at("held"), "held")]] {
-        assert!(binary().args(base).args(args).output().unwrap().status.success());
+    for args in [
+        &["init"][..],
+        &["add", "--no-pin", &file],
+        &["add", "--cid-version=1", &write(&at("held"), "held")],
+    ] {
+        assert!(
+            binary()
+                .args(base)
+                .args(args)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
     }
     printed.run(&base, "repo gc", &[]);
     printed.run(&base, "repo migrate", &[]);
-    let segment = at("kept/blocks").read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let segment = segment.filter(|path| path.extension().is_some_and(|e| e == "seg")).max().unwrap();
+    let segment = at("kept/blocks")
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let segment = segment
+        .filter(|path| path.extension().is_some_and(|e| e == "seg"))
+        .max()
+        .unwrap();
     let mut bytes = std::fs::read(&segment).unwrap();
     let held = bytes.windows(4).rposition(|w| w == b"held").unwrap();
     bytes[held] ^= 1;
@@ -285,7 +422,10 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("bootstrap add", &[peer]);
     assert_eq!(run("bootstrap list", &[])["peers"][0], peer);
     run("bootstrap rm", &[peer]);
-    run("auth create", &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"]);
+    run(
+        "auth create",
+        &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"],
+    );
     run("auth list", &[]);
     run("auth secret", &[]);
     run("auth revoke", &["ci"]);
@@ -295,26 +435,73 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     let tree = at("tree").to_str().unwrap().to_owned();
     let cid = text(&run("add", &["-r", &tree]), "cid");
     let file = text(&run("add", &["--no-pin", &format!("{tree}/a")]), "cid");
-    let both = run("add", &["--no-pin", &format!("{tree}/a"), &format!("{tree}/b")]);
-    assert_eq!((&both["roots"][0]["name"], &both["roots"][1]["name"]), (&"a".into(), &"b".into()), "{both}");
-    let said =
-        ["--title", "One", "--tag", "short", "--property", "lines=1", "--derived-from", &cid, "--location", "far"];
+    let both = run(
+        "add",
+        &["--no-pin", &format!("{tree}/a"), &format!("{tree}/b")],
+    );
+    assert_eq!(
+        (&both["roots"][0]["name"], &both["roots"][1]["name"]),
+        (&"a".into(), &"b".into()),
+        "{both}"
+    );
+    let said = [
+        "--title",
+        "One",
+        "--tag",
+        "short",
+        "--property",
+        "lines=1",
+        "--derived-from",
+        &cid,
+        "--location",
+        "far",
+    ];
     let put = run("meta put", &[&[file.as_str()][..], &said].concat());
-    assert_eq!((&put["type"], &put["size"], &put["properties"]["lines"]), (&"text/plain".into(), &3.into(), &1.into()));
+    assert_eq!(
+        (&put["type"], &put["size"], &put["properties"]["lines"]),
+        (&"text/plain".into(), &3.into(), &1.into())
+    );
     assert_eq!(run("meta get", &[&file])["records"][0], put);
-    assert_eq!(run("meta query", &["tag=short", "lines<2"])["records"][0], put);
-    let records = binary().args(base).args(["meta", "export"]).output().unwrap().stdout;
-    assert_eq!(run("meta import", &[&write(&at("records"), records)])["imported"], 1);
+    assert_eq!(
+        run("meta query", &["tag=short", "lines<2"])["records"][0],
+        put
+    );
+    let records = binary()
+        .args(base)
+        .args(["meta", "export"])
+        .output()
+        .unwrap()
+        .stdout;
+    assert_eq!(
+        run("meta import", &[&write(&at("records"), records)])["imported"],
+        1
+    );
     run("meta rm", &[&file]);
     let stats = run("meta stats", &[]);
-    assert_eq!((&stats["records"], &stats["removed"]), (&0.into(), &1.into()));
+    assert_eq!(
+        (&stats["records"], &stats["removed"]),
+        (&0.into(), &1.into())
+    );
     run("repo stat", &[]);
     run("repo version", &[]);
     run("repo export", &[at("export").to_str().unwrap()]);
     let kubo = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kubo-repo.tar.gz");
-    let unpacked = std::process::Command::new("tar").arg("-xzf").arg(kubo).arg("-C").arg(at("")).status().unwrap();
+    let unpacked = std::process::Command::new("tar")
+        .arg("-xzf")
+        .arg(kubo)
+        .arg("-C")
+        .arg(at(""))
+        .status()
+        .unwrap();
     assert!(unpacked.success());
-    run("repo import", &["--from-kubo", at("kubo").to_str().unwrap(), "--without-files"]);
+    run(
+        "repo import",
+        &[
+            "--from-kubo",
+            at("kubo").to_str().unwrap(),
+            "--without-files",
+        ],
+    );
     run("get", &[&cid, "-o", at("got").to_str().unwrap()]);
     run("get", &["-a", &cid, "-o", at("got.tar").to_str().unwrap()]);
     run("ls", &[&cid]);
@@ -332,14 +519,28 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("pin update", &[&file, &format!("{cid}/b")]);
     run("pin rm", &[&format!("{cid}/b")]);
 
-    let value = write(&at("value"), format!("{{\"a\": [1, {{\"/\": \"{cid}\"}}]}}"));
-    let node = run("dag put", &[&value])["cids"][0].as_str().unwrap().to_owned();
+    let value = write(
+        &at("value"),
+        format!("{{\"a\": [1, {{\"/\": \"{cid}\"}}]}}"),
+    );
+    let node = run("dag put", &[&value])["cids"][0]
+        .as_str()
+        .unwrap()
+        .to_owned();
     run("dag resolve", &[&format!("{node}/a/0")]);
     run("dag stat", &[&node, &cid]);
     run("stat", &[&node]);
-    let archive = binary().args(base).args(["dag", "export", &cid]).output().unwrap().stdout;
+    let archive = binary()
+        .args(base)
+        .args(["dag", "export", &cid])
+        .output()
+        .unwrap()
+        .stdout;
     run("dag import", &[&write(&at("archive"), archive)]);
-    let block = run("block put", &[&write(&at("block"), "a block")])["blocks"][0]["cid"].as_str().unwrap().to_owned();
+    let block = run("block put", &[&write(&at("block"), "a block")])["blocks"][0]["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     run("block stat", &[&block]);
     run("block rm", &[&block]);
     run("block rm", &[&cid]);
@@ -349,7 +550,14 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         ("cid base32", &[&cid]),
         ("cid base32", &["nonsense"]),
         ("cid inspect", &[&cid]),
-        ("cid inspect", &["bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e", "--cid-base", "base32"]),
+        (
+            "cid inspect",
+            &[
+                "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e",
+                "--cid-base",
+                "base32",
+            ],
+        ),
         ("cid bases", &[]),
         ("cid codecs", &[]),
         ("cid hashes", &[]),
@@ -375,8 +583,15 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("pin verify", &["--verbose"]);
     let lost = text(&run("add", &["--no-pin", &format!("{tree}/b")]), "cid");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let repo = ipfs_kit::store::Repo::open(Path::new(base[1]), ipfs_kit::store::StoreOptions::default()).unwrap();
-        repo.blocks().remove(vec![lost.parse().unwrap()]).await.unwrap();
+        let repo = ipfs_kit::store::Repo::open(
+            Path::new(base[1]),
+            ipfs_kit::store::StoreOptions::default(),
+        )
+        .unwrap();
+        repo.blocks()
+            .remove(vec![lost.parse().unwrap()])
+            .await
+            .unwrap();
         repo.close().await;
     });
     run("pin verify", &[]);
@@ -397,8 +612,20 @@ fn settings(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) 
 
 fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
     let mut daemon = binary();
-    daemon.args(base).args([command, "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--format", "json"]);
-    let mut daemon = daemon.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    daemon.args(base).args([
+        command,
+        "--api",
+        "127.0.0.1:0",
+        "--swarm",
+        "/ip4/127.0.0.1/tcp/0",
+        "--format",
+        "json",
+    ]);
+    let mut daemon = daemon
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut stdout = std::io::BufReader::new(daemon.stdout.take().unwrap());
     let mut line = Vec::new();
     stdout.read_until(b'\n', &mut line).unwrap();
@@ -407,7 +634,14 @@ fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
     stdout.read_to_end(&mut line).unwrap();
     let status = daemon.wait().unwrap();
     assert!(status.success(), "{status}");
-    printed.take(command, &Output { status, stdout: line, stderr: Vec::new() });
+    printed.take(
+        command,
+        &Output {
+            status,
+            stdout: line,
+            stderr: Vec::new(),
+        },
+    );
 }
 
 /// Changes of a cluster's members, while the others continue.
@@ -419,64 +653,178 @@ fn members(printed: &mut Printed) {
         at.status_when("a leader", |status| status["leader"].is_string());
         value
     };
-    assert_eq!(run(&masters[0], "cluster config propose", &["pins.min_copies", "2"])["state"], "open");
-    assert_eq!(run(&masters[1], "cluster config show", &[])["proposals"][0]["value"], 2);
-    assert_eq!(run(&masters[1], "cluster config vote", &["1"])["state"], "accepted");
-    assert_eq!(run(worker, "cluster config history", &[])["changes"][0]["settings"][0]["after"], 2);
-    assert_eq!(run(&masters[1], "cluster drain", &[&worker.peer])["state"], "draining");
-    assert_eq!(run(&masters[1], "cluster undrain", &[&worker.peer])["state"], "alive");
-    assert_eq!(run(&masters[0], "cluster transfer-leader", &[&masters[2].peer])["leader"], masters[2].peer.as_str());
-    assert_eq!(run(&masters[0], "cluster set-role", &[&worker.peer, "master"])["role"], "master");
-    assert_eq!(run(&masters[0], "cluster remove", &[&masters[1].peer])["state"], "removed");
+    assert_eq!(
+        run(
+            &masters[0],
+            "cluster config propose",
+            &["pins.min_copies", "2"]
+        )["state"],
+        "open"
+    );
+    assert_eq!(
+        run(&masters[1], "cluster config show", &[])["proposals"][0]["value"],
+        2
+    );
+    assert_eq!(
+        run(&masters[1], "cluster config vote", &["1"])["state"],
+        "accepted"
+    );
+    assert_eq!(
+        run(worker, "cluster config history", &[])["changes"][0]["settings"][0]["after"],
+        2
+    );
+    assert_eq!(
+        run(&masters[1], "cluster drain", &[&worker.peer])["state"],
+        "draining"
+    );
+    assert_eq!(
+        run(&masters[1], "cluster undrain", &[&worker.peer])["state"],
+        "alive"
+    );
+    assert_eq!(
+        run(&masters[0], "cluster transfer-leader", &[&masters[2].peer])["leader"],
+        masters[2].peer.as_str()
+    );
+    assert_eq!(
+        run(&masters[0], "cluster set-role", &[&worker.peer, "master"])["role"],
+        "master"
+    );
+    assert_eq!(
+        run(&masters[0], "cluster remove", &[&masters[1].peer])["state"],
+        "removed"
+    );
     let removed = run(&masters[0], "cluster remove", &[&cluster.leecher.peer]);
-    assert!(removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(), "{removed}");
+    assert!(
+        removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(),
+        "{removed}"
+    );
     let left = printed.run(&["--api-url", &masters[2].api], "cluster leave", &[]);
     let status = masters[0].status_when("two masters continue", |status| {
         common::with_role(status, "master").len() == 2 && status["leader"].is_string()
     });
     assert_eq!(left["cluster"], status["cluster"]);
     masters[0].json(&["task", "submit", "noop", "--wait"]);
-    eventually("an alert", || masters[0].json(&["cluster", "alerts"])["alerts"].get(0).cloned());
+    eventually("an alert", || {
+        masters[0].json(&["cluster", "alerts"])["alerts"]
+            .get(0)
+            .cloned()
+    });
     printed.run(&["--api-url", &masters[0].api], "cluster alerts", &[]);
 }
 
 fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let settings = write(&at("settings.yaml"), "tasks: {handlers: [fail=/bin/false], program_authors: [self]}\n");
+    let settings = write(
+        &at("settings.yaml"),
+        "tasks: {handlers: [fail=/bin/false], program_authors: [self]}\n",
+    );
     let extra = vec!["--config", settings.as_str()];
-    let start = common::Start { namespace: "json", extra, ..Default::default() };
+    let start = common::Start {
+        namespace: "json",
+        extra,
+        ..Default::default()
+    };
     let lonely = common::Daemon::start(&at("lonely"), &start);
     printed.run(&["--api-url", &lonely.api], "cluster init", &[]);
-    printed.run(&["--api-url", &lonely.api], "cluster token create", &["--role", "worker"]);
+    printed.run(
+        &["--api-url", &lonely.api],
+        "cluster token create",
+        &["--role", "worker"],
+    );
     std::fs::create_dir(at("over")).unwrap();
     write(&at("over/one"), "1");
-    let over = text(&lonely.json(&["add", "-r", at("over").to_str().unwrap()]), "cid");
-    lonely.status_when("failed attempts are recorded", |status| status["feature_level"].as_u64() >= Some(2));
-    let job = printed.run(&["--api-url", &lonely.api], "job run", &["fail", "--over", &over]);
-    assert!(job["failed"][0]["entries"][0] == "one" && job["failed"][0]["id"].is_string(), "{job}");
-    let failed = printed.run(&["--api-url", &lonely.api], "task explain", &[&text(&job["failed"][0], "id")]);
-    assert!(text(&failed["failures"][0], "error").contains("exit status 1"), "{failed}");
-    let mut job = |command: &str, args: &[&str]| printed.run(&["--api-url", &lonely.api], command, args);
-    job("job pack", &[at("over/one").to_str().unwrap(), "--this-node"]);
-    let id = text(&job("job run", &["fail", "--over", &over, "--detach"]), "id");
+    let over = text(
+        &lonely.json(&["add", "-r", at("over").to_str().unwrap()]),
+        "cid",
+    );
+    lonely.status_when("failed attempts are recorded", |status| {
+        status["feature_level"].as_u64() >= Some(2)
+    });
+    let job = printed.run(
+        &["--api-url", &lonely.api],
+        "job run",
+        &["fail", "--over", &over],
+    );
+    assert!(
+        job["failed"][0]["entries"][0] == "one" && job["failed"][0]["id"].is_string(),
+        "{job}"
+    );
+    let failed = printed.run(
+        &["--api-url", &lonely.api],
+        "task explain",
+        &[&text(&job["failed"][0], "id")],
+    );
+    assert!(
+        text(&failed["failures"][0], "error").contains("exit status 1"),
+        "{failed}"
+    );
+    let mut job =
+        |command: &str, args: &[&str]| printed.run(&["--api-url", &lonely.api], command, args);
+    job(
+        "job pack",
+        &[at("over/one").to_str().unwrap(), "--this-node"],
+    );
+    let id = text(
+        &job("job run", &["fail", "--over", &over, "--detach"]),
+        "id",
+    );
     assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));
-    assert_eq!(job("job list", &[])["jobs"][0]["id"], job("job retry", &[&id])["id"]);
-    lonely.status_when("jobs can push", |status| status["feature_level"].as_u64() >= Some(6));
-    assert_eq!(job("job run", &["hash", "--over", &over, "--push", "dataset:sums"])["pushed"], "dataset:sums@1");
-    let id = text(&job("job run", &["noop", "--over", &over, "--needs", "gpu", "--detach"]), "id");
+    assert_eq!(
+        job("job list", &[])["jobs"][0]["id"],
+        job("job retry", &[&id])["id"]
+    );
+    lonely.status_when("jobs can push", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
+    assert_eq!(
+        job(
+            "job run",
+            &["hash", "--over", &over, "--push", "dataset:sums"]
+        )["pushed"],
+        "dataset:sums@1"
+    );
+    let id = text(
+        &job(
+            "job run",
+            &["noop", "--over", &over, "--needs", "gpu", "--detach"],
+        ),
+        "id",
+    );
     assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
     assert_eq!(job("job rm", &[&id])["removed"][0], id);
     // It waits for the first worker that runs it.
     let waiting = text(&lonely.json(&["task", "submit", "render"]), "id");
     let explained = printed.run(&["--api-url", &lonely.api], "task explain", &[&waiting]);
-    assert_eq!(explained["members"][0]["note"], "does not run this kind", "{explained}");
+    assert_eq!(
+        explained["members"][0]["note"], "does not run this kind",
+        "{explained}"
+    );
     let backup = at("backup").to_str().unwrap().to_owned();
     printed.run(&["--api-url", &lonely.api], "cluster backup", &[&backup]);
-    assert!(lonely.fails(&["cluster", "backup", &backup]).contains("exists"));
+    assert!(
+        lonely
+            .fails(&["cluster", "backup", &backup])
+            .contains("exists")
+    );
     printed.run(&["--api-url", &lonely.api], "shutdown", &[]);
     let repo = lonely.kill();
-    printed.run(&["--repo", repo.to_str().unwrap()], "cluster recover", &["--confirm"]);
-    let restored = printed.run(&["--repo", at("restored").to_str().unwrap()], "cluster restore", &[&backup]);
-    assert_eq!((&restored["epoch"], restored["removed"].as_array().unwrap().len()), (&2.into(), 1), "{restored}");
+    printed.run(
+        &["--repo", repo.to_str().unwrap()],
+        "cluster recover",
+        &["--confirm"],
+    );
+    let restored = printed.run(
+        &["--repo", at("restored").to_str().unwrap()],
+        "cluster restore",
+        &[&backup],
+    );
+    assert_eq!(
+        (
+            &restored["epoch"],
+            restored["removed"].as_array().unwrap().len()
+        ),
+        (&2.into(), 1),
+        "{restored}"
+    );
     let cluster = Cluster::start(1, 1);
     let (master, worker, leecher) = (&cluster.masters[0], &cluster.workers[0], &cluster.leecher);
     let api = |daemon: &common::Daemon| ["--api-url".to_owned(), daemon.api.clone()];
@@ -487,28 +835,49 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "connect", &[&worker.address()]);
     eventually("a ping has come back", || {
         let peers = run(leecher, "peers", &[]);
-        peers["peers"].as_array().unwrap().iter().any(|p| p["latency"].is_string()).then_some(())
+        peers["peers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|p| p["latency"].is_string())
+            .then_some(())
     });
     run(leecher, "id", &[]);
     run(leecher, "ping", &[&worker.peer, "-n", "2"]);
     run(leecher, "swarm peers", &[]);
     run(leecher, "swarm addrs", &[]);
-    assert_ne!(run(leecher, "swarm resources", &[])["resources"][0]["used"], 0);
-    assert_eq!(run(leecher, "swarm addrs", &["listen"])["peers"][0]["id"], leecher.peer.as_str());
+    assert_ne!(
+        run(leecher, "swarm resources", &[])["resources"][0]["used"],
+        0
+    );
+    assert_eq!(
+        run(leecher, "swarm addrs", &["listen"])["peers"][0]["id"],
+        leecher.peer.as_str()
+    );
     run(leecher, "swarm addrs", &["autonat"]);
     run(leecher, "swarm disconnect", &[&worker.peer]);
     run(leecher, "swarm connect", &[&worker.address()]);
     run(leecher, "swarm peering add", &[&worker.address()]);
-    assert_eq!(run(leecher, "swarm peering ls", &[])["peers"][0]["id"], worker.peer.as_str());
+    assert_eq!(
+        run(leecher, "swarm peering ls", &[])["peers"][0]["id"],
+        worker.peer.as_str()
+    );
     run(leecher, "swarm peering rm", &[&worker.peer]);
     run(leecher, "swarm filters add", &["/ip4/10.0.0.0/ipcidr/8"]);
-    assert_eq!(run(leecher, "swarm filters ls", &[])["filters"][0], "/ip4/10.0.0.0/ipcidr/8");
+    assert_eq!(
+        run(leecher, "swarm filters ls", &[])["filters"][0],
+        "/ip4/10.0.0.0/ipcidr/8"
+    );
     run(leecher, "swarm filters rm", &["all"]);
     let unrelated = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
     assert_eq!(run(leecher, "swarm ban", &[unrelated])["banned"], true);
     for command in ["peers", "swarm peers"] {
         let scores = run(leecher, command, &["--scores"]);
-        let banned = scores["peers"].as_array().unwrap().iter().find(|peer| peer["id"] == unrelated);
+        let banned = scores["peers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|peer| peer["id"] == unrelated);
         assert_eq!(banned.unwrap()["score"], 0.0, "{scores}");
     }
     run(leecher, "swarm unban", &[unrelated]);
@@ -530,10 +899,24 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "cluster status", &[]);
     run(master, "cluster status", &[]);
     run(master, "cluster peers", &[]);
-    assert_ne!(run(leecher, "cluster resources", &[])["members"][0]["disk_total"], 0);
-    let cid = text(&run(worker, "add", &[&write(&at("words"), "four words are here\n")]), "cid");
+    assert_ne!(
+        run(leecher, "cluster resources", &[])["members"][0]["disk_total"],
+        0
+    );
+    let cid = text(
+        &run(
+            worker,
+            "add",
+            &[&write(&at("words"), "four words are here\n")],
+        ),
+        "cid",
+    );
     eventually("the DHT knows the provider", || {
-        leecher.run(&["routing", "findprovs", &cid, "--timeout", "5s"]).status.success().then_some(())
+        leecher
+            .run(&["routing", "findprovs", &cid, "--timeout", "5s"])
+            .status
+            .success()
+            .then_some(())
     });
     run(leecher, "routing findprovs", &[&cid]);
     run(worker, "routing provide", &["-r", &cid]);
@@ -543,28 +926,60 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         (found["records"][0]["cid"] == cid.as_str()).then_some(())
     });
     run(worker, "cluster pin add", &[&cid, "--wait"]);
-    assert_eq!(run(leecher, "cluster pin status", &[&cid])["replicated"], true);
-    assert_eq!(run(leecher, "cluster pin ls", &[])["pins"][0]["cid"], cid.as_str());
+    assert_eq!(
+        run(leecher, "cluster pin status", &[&cid])["replicated"],
+        true
+    );
+    assert_eq!(
+        run(leecher, "cluster pin ls", &[])["pins"][0]["cid"],
+        cid.as_str()
+    );
     // The flat names of these commands.
     for (flat, grouped) in [
         (&["cluster-peers"][..], &["cluster", "peers"][..]),
-        (&["cluster-status", &cid], &["cluster", "pin", "status", &cid]),
+        (
+            &["cluster-status", &cid],
+            &["cluster", "pin", "status", &cid],
+        ),
     ] {
         assert_eq!(leecher.json(flat), leecher.json(grouped));
     }
     assert!(worker.json(&["cluster-status"])["leader"].is_string());
-    assert!(leecher.fails(&["cluster-pin", &cid]).contains("leechers cannot change"));
-    let added = text(&worker.json(&["cluster-add", &write(&at("flat"), "flat")]), "cid");
-    assert_eq!(worker.json(&["cluster-status", &added])["cid"], added.as_str());
+    assert!(
+        leecher
+            .fails(&["cluster-pin", &cid])
+            .contains("leechers cannot change")
+    );
+    let added = text(
+        &worker.json(&["cluster-add", &write(&at("flat"), "flat")]),
+        "cid",
+    );
+    assert_eq!(
+        worker.json(&["cluster-status", &added])["cid"],
+        added.as_str()
+    );
     run(worker, "cluster pin recover", &[]);
     run(master, "cluster gc", &[]);
     run(worker, "why", &[&cid]);
     run(worker, "share", &[&cid]);
     run(leecher, "cluster usage", &[]);
-    run(worker, "cluster pin import", &[&write(&at("pinset"), format!(r#"{{"cid": "{added}", "name": "flat"}}"#))]);
+    run(
+        worker,
+        "cluster pin import",
+        &[&write(
+            &at("pinset"),
+            format!(r#"{{"cid": "{added}", "name": "flat"}}"#),
+        )],
+    );
     run(worker, "cluster pin update", &[&added, &added, "--wait"]);
-    let key = text(&master.json(&["auth", "create", "pinner", "--scope", "pinning"]), "token");
-    let endpoint = format!("http://127.0.0.1:{}/pinning", master.api.rsplit(['/', ':']).next().unwrap());
+    let key = text(
+        &master.json(&["auth", "create", "pinner", "--scope", "pinning"]),
+        "token",
+    );
+    let endpoint = format!(
+        "http://127.0.0.1:{}/pinning",
+        master.api.rsplit(['/', ':']).next().unwrap()
+    );
     run(leecher, "pin remote service add", &["own", &endpoint, &key]);
     run(leecher, "pin remote add", &["--service", "own", &cid]);
     run(leecher, "pin remote service ls", &["--stat"]);
@@ -572,31 +987,72 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "pin remote rm", &["--service", "own"]);
     run(leecher, "pin remote service rm", &["own"]);
     run(leecher, "route optimize", &[&cid]);
-    assert_ne!(run(leecher, "meta locations", &[&cid])["locations"][0]["peer"], leecher.peer.as_str());
+    assert_ne!(
+        run(leecher, "meta locations", &[&cid])["locations"][0]["peer"],
+        leecher.peer.as_str()
+    );
     assert_ne!(run(leecher, "meta sync", &[])["members"], 0);
     run(master, "cluster config set", &["pins.repair_delay", "60"]);
-    assert_eq!(run(leecher, "cluster config show", &[])["settings"][3]["value"], 60);
-    assert_eq!(run(master, "cluster config rollback", &["0"])["settings"][3]["value"], 300);
+    assert_eq!(
+        run(leecher, "cluster config show", &[])["settings"][3]["value"],
+        60
+    );
+    assert_eq!(
+        run(master, "cluster config rollback", &["0"])["settings"][3]["value"],
+        300
+    );
     let tokens = run(master, "cluster token list", &[]);
-    assert_eq!(run(master, "cluster token revoke", &[&text(&tokens["tokens"][0], "id")])["revoked"], true);
+    assert_eq!(
+        run(
+            master,
+            "cluster token revoke",
+            &[&text(&tokens["tokens"][0], "id")]
+        )["revoked"],
+        true
+    );
     run(worker, "cluster pin rm", &[&cid]);
     run(leecher, "task submit", &["noop"]);
-    run(leecher, "task batch", &[&write(&at("tasks.jsonl"), r#"{"kind": "noop"}"#), "--wait"]);
+    run(
+        leecher,
+        "task batch",
+        &[&write(&at("tasks.jsonl"), r#"{"kind": "noop"}"#), "--wait"],
+    );
     let task = run(leecher, "task submit", &["word-count", &cid, "--wait"]);
     assert_eq!(task["state"], "completed", "{task}");
     let id = text(&task, "id");
     run(leecher, "task status", &[&id]);
-    run(leecher, "task result", &[&id, "-o", at("result").to_str().unwrap()]);
-    assert_eq!(run(leecher, "task watch", &[&id])["changes"][0]["state"], "completed");
+    run(
+        leecher,
+        "task result",
+        &[&id, "-o", at("result").to_str().unwrap()],
+    );
+    assert_eq!(
+        run(leecher, "task watch", &[&id])["changes"][0]["state"],
+        "completed"
+    );
     let again = run(leecher, "task retry", &[&id]);
     assert!(again["id"] != task["id"], "{again}");
     let listed = run(leecher, "task list", &["--state", "all"]);
-    assert!(listed["tasks"].as_array().unwrap().iter().any(|listed| listed["id"] == task["id"]), "{listed}");
+    assert!(
+        listed["tasks"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|listed| listed["id"] == task["id"]),
+        "{listed}"
+    );
     // No peer has the input.
     let waiting = text(&run(leecher, "task submit", &["word-count", ABSENT]), "id");
     run(worker, "task list", &[]);
-    assert_eq!(run(leecher, "task cancel", &[&waiting])["state"], "cancelled");
-    assert!(leecher.fails(&["task", "cancel", &id]).contains("has ended already"));
+    assert_eq!(
+        run(leecher, "task cancel", &[&waiting])["state"],
+        "cancelled"
+    );
+    assert!(
+        leecher
+            .fails(&["task", "cancel", &id])
+            .contains("has ended already")
+    );
     // It fails: the exit code is 1, and what is known is printed all the same.
     let failed = run(leecher, "task submit", &["word-count", "--wait"]);
     assert!(failed["error"].is_string(), "{failed}");
@@ -607,15 +1063,25 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "pubsub pub", &["news"]);
     printed.take("pubsub sub", &subscriber.output());
 
-    printed.run(&["--api-url", &master.api], "cluster ok-to-stop", &[&master.peer, &worker.peer]);
+    printed.run(
+        &["--api-url", &master.api],
+        "cluster ok-to-stop",
+        &[&master.peer, &worker.peer],
+    );
     worker.ok(&["shutdown"]);
     eventually("a member cannot collect", || {
-        printed.run(&["--api-url", &master.api], "cluster gc", &[])["failed"].get(0).cloned()
+        printed.run(&["--api-url", &master.api], "cluster gc", &[])["failed"]
+            .get(0)
+            .cloned()
     });
 }
 
 fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let input = write(&at("input"), "three words here\n");
     let value = printed.run(&[], "demo", &["--exit", &input]);
-    assert_eq!((&value["ok"], &value["steps"].as_array().unwrap().len()), (&true.into(), &18), "{value}");
+    assert_eq!(
+        (&value["ok"], &value["steps"].as_array().unwrap().len()),
+        (&true.into(), &18),
+        "{value}"
+    );
 }

@@ -9,7 +9,16 @@ const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 fn start() -> (Daemon, tempfile::TempDir) {
     let repo = tempfile::tempdir().unwrap();
-    (Daemon::start(repo.path(), &Start { namespace: "kubo-routes", ..Start::default() }), repo)
+    (
+        Daemon::start(
+            repo.path(),
+            &Start {
+                namespace: "kubo-routes",
+                ..Start::default()
+            },
+        ),
+        repo,
+    )
 }
 
 fn call(daemon: &Daemon, route: &str) -> Value {
@@ -21,20 +30,50 @@ fn call(daemon: &Daemon, route: &str) -> Value {
 fn a_setup_script_for_kubo_changes_our_settings() {
     let home = tempfile::tempdir().unwrap();
     let run = |line: &str| {
-        let out =
-            binary().env_remove("IPFS_KIT_CONFIG").env("HOME", home.path()).args(line.split(' ')).output().unwrap();
-        (out.status.code().unwrap(), String::from_utf8([out.stdout, out.stderr].concat()).unwrap().trim().to_owned())
+        let out = binary()
+            .env_remove("IPFS_KIT_CONFIG")
+            .env("HOME", home.path())
+            .args(line.split(' '))
+            .output()
+            .unwrap();
+        (
+            out.status.code().unwrap(),
+            String::from_utf8([out.stdout, out.stderr].concat())
+                .unwrap()
+                .trim()
+                .to_owned(),
+        )
     };
     for (line, setting, value) in [
         ("init --profile server", "network.profile", "server"),
-        ("config Addresses.API /ip4/0.0.0.0/tcp/5001", "api.address", "0.0.0.0:5001"),
-        ("config Addresses.Gateway /ip4/0.0.0.0/tcp/8080", "gateway.address", "/ip4/0.0.0.0/tcp/8080"),
-        ("config --json Swarm.ConnMgr.HighWater 400", "swarm.connections", "400"),
-        ("config --json Datastore.StorageMax \"50GB\"", "storage.max", "50GB"),
+        (
+            "config Addresses.API /ip4/0.0.0.0/tcp/5001",
+            "api.address",
+            "0.0.0.0:5001",
+        ),
+        (
+            "config Addresses.Gateway /ip4/0.0.0.0/tcp/8080",
+            "gateway.address",
+            "/ip4/0.0.0.0/tcp/8080",
+        ),
+        (
+            "config --json Swarm.ConnMgr.HighWater 400",
+            "swarm.connections",
+            "400",
+        ),
+        (
+            "config --json Datastore.StorageMax \"50GB\"",
+            "storage.max",
+            "50GB",
+        ),
         ("config Datastore.StorageMax 20GB", "storage.max", "20GB"),
     ] {
         let (code, said) = run(line);
-        assert_eq!((code, run(&format!("config get {setting}")).1.as_str()), (0, value), "{line}: {said}");
+        assert_eq!(
+            (code, run(&format!("config get {setting}")).1.as_str()),
+            (0, value),
+            "{line}: {said}"
+        );
     }
     for line in [
         "config --json Experimental.AcceleratedDHTClient true",
@@ -42,11 +81,20 @@ fn a_setup_script_for_kubo_changes_our_settings() {
         "config --json API.HTTPHeaders.Access-Control-Max-Age 86400",
     ] {
         let (code, said) = run(line);
-        assert!(code == 0 && said.contains("has no effect here"), "{line}: {said}");
+        assert!(
+            code == 0 && said.contains("has no effect here"),
+            "{line}: {said}"
+        );
     }
-    assert_eq!(run(r#"config --json Datastore {"StorageMax":"1GB","Typo":1}"#).0, 1);
+    assert_eq!(
+        run(r#"config --json Datastore {"StorageMax":"1GB","Typo":1}"#).0,
+        1
+    );
     assert_eq!(run("config Datastore.StorageMax"), (0, "20GB".into()));
-    assert_eq!(["config", "config shwo", "config --format json check"].map(|line| run(line).0), [2, 2, 0]);
+    assert_eq!(
+        ["config", "config shwo", "config --format json check"].map(|line| run(line).0),
+        [2, 2, 0]
+    );
 }
 
 #[test]
@@ -54,16 +102,30 @@ fn a_timeout_has_the_words_of_go() {
     let (daemon, _repo) = start();
     for route in ["cat", "ls", "block/stat", "dag/get", "pin/add"] {
         let error = call(&daemon, &format!("{route}?arg={ABSENT}&timeout=100ms"));
-        assert!(error["Message"].as_str().unwrap().contains("context deadline exceeded"), "{route}: {error}");
+        assert!(
+            error["Message"]
+                .as_str()
+                .unwrap()
+                .contains("context deadline exceeded"),
+            "{route}: {error}"
+        );
     }
-    let (_, _, lines) = http(&daemon, &format!("POST /api/v0/refs?arg={ABSENT}&timeout=100ms"), &[], "");
+    let (_, _, lines) = http(
+        &daemon,
+        &format!("POST /api/v0/refs?arg={ABSENT}&timeout=100ms"),
+        &[],
+        "",
+    );
     assert!(lines.contains("context deadline exceeded"), "{lines}");
 }
 
 #[test]
 fn a_missing_pin_has_kubos_message_and_our_command_names_it() {
     let (daemon, _repo) = start();
-    assert_eq!(call(&daemon, &format!("pin/rm?arg={ABSENT}"))["Message"], "not pinned or pinned indirectly");
+    assert_eq!(
+        call(&daemon, &format!("pin/rm?arg={ABSENT}"))["Message"],
+        "not pinned or pinned indirectly"
+    );
     assert!(daemon.fails(&["pin", "rm", ABSENT]).contains(ABSENT));
 }
 

@@ -45,20 +45,40 @@ async fn client(
             break;
         }
         let api = apis.lock().unwrap()[at % 3].clone();
-        let (write, new, begun) = (turn % 5 < 2, next.fetch_add(1, Ordering::Relaxed), time::now());
+        let (write, new, begun) = (
+            turn % 5 < 2,
+            next.fetch_add(1, Ordering::Relaxed),
+            time::now(),
+        );
         let asked = async {
             let client = Client::connect(&api).ok()?;
             let setting = match write {
-                true => client.post_json::<Value>(CONFIG, &json!({"key": KEY, "value": new.to_string()})).await.ok()?,
+                true => client
+                    .post_json::<Value>(CONFIG, &json!({"key": KEY, "value": new.to_string()}))
+                    .await
+                    .ok()?,
                 false => {
                     let all: Value = client.get_json(CONFIG, &[]).await.ok()?;
-                    all["settings"].as_array()?.iter().find(|setting| setting["key"] == KEY)?.clone()
+                    all["settings"]
+                        .as_array()?
+                        .iter()
+                        .find(|setting| setting["key"] == KEY)?
+                        .clone()
                 }
             };
-            Some((setting["value"].as_u64()?, setting["revision"].as_u64().unwrap_or(0)))
+            Some((
+                setting["value"].as_u64()?,
+                setting["revision"].as_u64().unwrap_or(0),
+            ))
         };
         if let Ok(Some((value, revision))) = tokio::time::timeout(ANSWER, asked).await {
-            history.lock().unwrap().push(Operation { begun, ended: time::now(), write, value, revision });
+            history.lock().unwrap().push(Operation {
+                begun,
+                ended: time::now(),
+                write,
+                value,
+                revision,
+            });
             at += usize::from(turn % 16 == 0);
         } else {
             at += 1;
@@ -71,13 +91,22 @@ fn check(mut history: Vec<Operation>) {
     let (mut values, mut written) = (BTreeMap::new(), BTreeMap::new());
     for operation in &history {
         let value = *values.entry(operation.revision).or_insert(operation.value);
-        assert_eq!(value, operation.value, "one value for each revision: {operation:?}");
+        assert_eq!(
+            value, operation.value,
+            "one value for each revision: {operation:?}"
+        );
         if operation.write {
-            assert_eq!(written.insert(operation.revision, operation.value), None, "{operation:?}");
+            assert_eq!(
+                written.insert(operation.revision, operation.value),
+                None,
+                "{operation:?}"
+            );
         }
     }
-    let mut ended: Vec<(Instant, u64)> =
-        history.iter().map(|operation| (operation.ended, operation.revision)).collect();
+    let mut ended: Vec<(Instant, u64)> = history
+        .iter()
+        .map(|operation| (operation.ended, operation.revision))
+        .collect();
     ended.sort_unstable();
     history.sort_by_key(|operation| operation.begun);
     let (mut ended, mut newest) = (ended.into_iter().peekable(), None);
@@ -85,9 +114,13 @@ fn check(mut history: Vec<Operation>) {
         while let Some((_, revision)) = ended.next_if(|(at, _)| *at < operation.begun) {
             newest = newest.max(Some(revision));
         }
-        let stale =
-            newest.is_some_and(|newest| operation.revision < newest || operation.write && operation.revision == newest);
-        assert!(!stale, "revision {newest:?} was known before {operation:?} began");
+        let stale = newest.is_some_and(|newest| {
+            operation.revision < newest || operation.write && operation.revision == newest
+        });
+        assert!(
+            !stale,
+            "revision {newest:?} was known before {operation:?} began"
+        );
     }
 }
 
@@ -96,18 +129,48 @@ fn check(mut history: Vec<Operation>) {
 fn killed_and_paused_masters_keep_one_history() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 0);
-    let swarms: Vec<String> = cluster.masters.iter().map(|master| master.swarm[0].clone()).collect();
-    let apis = Arc::new(Mutex::new(cluster.masters.iter().map(|master| master.api.clone()).collect::<Vec<_>>()));
-    let (next, stop) = (Arc::new(AtomicU64::new(1_000)), Arc::new(AtomicBool::new(false)));
+    let swarms: Vec<String> = cluster
+        .masters
+        .iter()
+        .map(|master| master.swarm[0].clone())
+        .collect();
+    let apis = Arc::new(Mutex::new(
+        cluster
+            .masters
+            .iter()
+            .map(|master| master.api.clone())
+            .collect::<Vec<_>>(),
+    ));
+    let (next, stop) = (
+        Arc::new(AtomicU64::new(1_000)),
+        Arc::new(AtomicBool::new(false)),
+    );
     let history = Arc::new(Mutex::new(Vec::<Operation>::new()));
     let clients: Vec<_> = (0..CLIENTS)
-        .map(|n| runtime.spawn(client(n, apis.clone(), next.clone(), stop.clone(), history.clone())))
+        .map(|n| {
+            runtime.spawn(client(
+                n,
+                apis.clone(),
+                next.clone(),
+                stop.clone(),
+                history.clone(),
+            ))
+        })
         .collect();
-    let acknowledged = |write| history.lock().unwrap().iter().filter(|operation| operation.write == write).count();
+    let acknowledged = |write| {
+        history
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|operation| operation.write == write)
+            .count()
+    };
     let leader = |masters: &[Daemon]| {
         eventually("a leader", || {
             let found = masters[0].json(&["cluster", "status"])["leader"].clone();
-            masters.iter().position(|master| found == master.peer.as_str())
+            masters
+                .iter()
+                .position(|master| found == master.peer.as_str())
         })
     };
     for round in 0..4 {
@@ -116,7 +179,8 @@ fn killed_and_paused_masters_keep_one_history() {
         let changed = || {
             let (writes, reads) = (acknowledged(true), acknowledged(false));
             other.status_when("another leader", |status| {
-                status["leader"].is_string() && status["leader"] != cluster.masters[at].peer.as_str()
+                status["leader"].is_string()
+                    && status["leader"] != cluster.masters[at].peer.as_str()
             });
             eventually("the others continue", || {
                 (acknowledged(true) > writes + 25 && acknowledged(false) > reads + 50).then_some(())
@@ -130,7 +194,11 @@ fn killed_and_paused_masters_keep_one_history() {
         } else {
             cluster.masters[at].signal(Signal::KILL);
             changed();
-            let start = Start { namespace: &cluster.namespace, swarm: &swarms[at], ..Start::default() };
+            let start = Start {
+                namespace: &cluster.namespace,
+                swarm: &swarms[at],
+                ..Start::default()
+            };
             let repo = cluster.masters[at].repo.clone();
             cluster.masters[at].child.wait().unwrap();
             cluster.masters[at] = Daemon::start(&repo, &start);
@@ -138,7 +206,13 @@ fn killed_and_paused_masters_keep_one_history() {
         }
     }
     stop.store(true, Ordering::Relaxed);
-    clients.into_iter().for_each(|client| runtime.block_on(client).unwrap());
-    println!("{} writes and {} reads were acknowledged", acknowledged(true), acknowledged(false));
+    clients
+        .into_iter()
+        .for_each(|client| runtime.block_on(client).unwrap());
+    println!(
+        "{} writes and {} reads were acknowledged",
+        acknowledged(true),
+        acknowledged(false)
+    );
     check(std::mem::take(&mut history.lock().unwrap()));
 }

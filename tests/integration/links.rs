@@ -8,15 +8,27 @@ use std::{
 use regex::Regex;
 
 fn pages(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let files = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     files.filter(|file| file.extension().is_some_and(|extension| extension == "md"))
 }
 
 fn has_heading(page: &Path, anchor: &str) -> bool {
-    fs::read_to_string(page).unwrap().lines().filter(|line| line.starts_with('#')).any(|line| {
-        let words = line.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
-        words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).eq(anchor.chars())
-    })
+    fs::read_to_string(page)
+        .unwrap()
+        .lines()
+        .filter(|line| line.starts_with('#'))
+        .any(|line| {
+            let words = line
+                .trim_start_matches(['#', ' '])
+                .to_lowercase()
+                .replace(' ', "-");
+            words
+                .chars()
+                .filter(|c| c.is_alphanumeric() || "-_".contains(*c))
+                .eq(anchor.chars())
+        })
 }
 
 #[test]
@@ -24,11 +36,22 @@ fn every_link_has_a_target() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let link = Regex::new(r"\]\(([^):#]*)#?([^):]*)\)").unwrap();
     let (mut seen, mut broken) = (0, Vec::new());
-    for folder in ["", "docs", "docs/adr", "docs/guides", "docs/internals", "docs/reference"] {
+    for folder in [
+        "",
+        "docs",
+        "docs/adr",
+        "docs/guides",
+        "docs/internals",
+        "docs/reference",
+    ] {
         for page in pages(&root.join(folder)) {
             for found in link.captures_iter(&fs::read_to_string(&page).unwrap()) {
                 let (_, [file, anchor]) = found.extract();
-                let target = if file.is_empty() { page.clone() } else { root.join(folder).join(file) };
+                let target = if file.is_empty() {
+                    page.clone()
+                } else {
+                    root.join(folder).join(file)
+                };
                 if !target.exists() || !anchor.is_empty() && !has_heading(&target, anchor) {
                     broken.push(format!("{}: {file}#{anchor}", page.display()));
                 }
@@ -36,5 +59,9 @@ fn every_link_has_a_target() {
             }
         }
     }
-    assert!(seen > 100 && broken.is_empty(), "of {seen}:\n{}", broken.join("\n"));
+    assert!(
+        seen > 100 && broken.is_empty(),
+        "of {seen}:\n{}",
+        broken.join("\n")
+    );
 }

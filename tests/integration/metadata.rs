@@ -11,65 +11,152 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
     let folder = tempfile::tempdir().unwrap();
     let repo = |name: &str| folder.path().join(name);
     let id = |name: &str| {
-        let run = |args: &[&str]| binary().arg("--repo").arg(repo(name)).args(args).output().unwrap();
+        let run = |args: &[&str]| {
+            binary()
+                .arg("--repo")
+                .arg(repo(name))
+                .args(args)
+                .output()
+                .unwrap()
+        };
         assert!(run(&["init"]).status.success());
-        let id: serde_json::Value = serde_json::from_slice(&run(&["id", "--format", "json"]).stdout).unwrap();
+        let id: serde_json::Value =
+            serde_json::from_slice(&run(&["id", "--format", "json"]).stdout).unwrap();
         id["id"].as_str().unwrap().to_owned()
     };
     let (author, _) = (id("author"), id("reader"));
     let settings = folder.path().join("settings.yaml");
-    fs::write(&settings, format!("metadata: {{space: library, authors: [{author}]}}\n")).unwrap();
-    let start = Start { namespace: "space", extra: vec!["--config", settings.to_str().unwrap()], ..Start::default() };
-    let (author, reader) = (Daemon::start(&repo("author"), &start), Daemon::start(&repo("reader"), &start));
+    fs::write(
+        &settings,
+        format!("metadata: {{space: library, authors: [{author}]}}\n"),
+    )
+    .unwrap();
+    let start = Start {
+        namespace: "space",
+        extra: vec!["--config", settings.to_str().unwrap()],
+        ..Start::default()
+    };
+    let (author, reader) = (
+        Daemon::start(&repo("author"), &start),
+        Daemon::start(&repo("reader"), &start),
+    );
     reader.json(&["connect", &author.address()]);
     let file = folder.path().join("report.txt");
     fs::write(&file, "a report").unwrap();
-    let cid =
-        author.json(&["add", file.to_str().unwrap(), "--tag", "report", "--title", "Zürich, 2026"])["cid"].clone();
+    let cid = author.json(&[
+        "add",
+        file.to_str().unwrap(),
+        "--tag",
+        "report",
+        "--title",
+        "Zürich, 2026",
+    ])["cid"]
+        .clone();
     let cid = cid.as_str().unwrap();
     reader.json(&["meta", "put", cid, "--title", "not asked for"]);
     let titles = |at: &Daemon| {
         let found = at.json(&["meta", "get", cid]);
-        let titles =
-            found["records"].as_array().unwrap().iter().map(|record| record["title"].as_str().unwrap().to_owned());
+        let titles = found["records"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|record| record["title"].as_str().unwrap().to_owned());
         titles.collect::<std::collections::BTreeSet<_>>()
     };
-    eventually("the author's record", || (titles(&reader).len() == 2).then_some(()));
-    assert_eq!(reader.json(&["meta", "query", "tag=report"])["records"][0]["locations"][0], *author.peer);
+    eventually("the author's record", || {
+        (titles(&reader).len() == 2).then_some(())
+    });
+    assert_eq!(
+        reader.json(&["meta", "query", "tag=report"])["records"][0]["locations"][0],
+        *author.peer
+    );
     // What the reader said stays with it, also after the next record that both have.
-    let other = author.json(&["meta", "put", cid, "--title", "second", "--property", "pages=12"]);
-    eventually("the next record", || titles(&reader).contains("second").then_some(()));
+    let other = author.json(&[
+        "meta",
+        "put",
+        cid,
+        "--title",
+        "second",
+        "--property",
+        "pages=12",
+    ]);
+    eventually("the next record", || {
+        titles(&reader).contains("second").then_some(())
+    });
     assert_eq!(titles(&author), ["second".to_owned()].into());
 
     let table = folder.path().join("records.csv");
     fs::write(&table, author.ok(&["meta", "export", "--csv"])).unwrap();
     let text = fs::read_to_string(&table).unwrap();
-    assert!(text.lines().next().unwrap().ends_with("time,pages") && text.contains("second"), "{text}");
-    let third = Daemon::start(&repo("third"), &Start { namespace: "third", ..Start::default() });
-    assert_eq!(third.json(&["meta", "import", table.to_str().unwrap()])["imported"], 1);
+    assert!(
+        text.lines().next().unwrap().ends_with("time,pages") && text.contains("second"),
+        "{text}"
+    );
+    let third = Daemon::start(
+        &repo("third"),
+        &Start {
+            namespace: "third",
+            ..Start::default()
+        },
+    );
+    assert_eq!(
+        third.json(&["meta", "import", table.to_str().unwrap()])["imported"],
+        1
+    );
     let record = &third.json(&["meta", "query", "pages=12"])["records"][0];
-    assert_eq!((&record["title"], &record["cid"]), (&other["title"], &other["cid"]));
+    assert_eq!(
+        (&record["title"], &record["cid"]),
+        (&other["title"], &other["cid"])
+    );
     fs::write(&table, "name;size\na;1\n").unwrap();
-    assert!(third.fails(&["meta", "import", table.to_str().unwrap()]).contains("no column 'cid'"));
+    assert!(
+        third
+            .fails(&["meta", "import", table.to_str().unwrap()])
+            .contains("no column 'cid'")
+    );
 }
 
 fn cid(text: &str) -> String {
-    Block::new(Codec::Raw, Hash::Sha2_256, text.as_bytes().to_vec()).unwrap().cid().to_string()
+    Block::new(Codec::Raw, Hash::Sha2_256, text.as_bytes().to_vec())
+        .unwrap()
+        .cid()
+        .to_string()
 }
 
 #[test]
 fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
-    let (folder, start) = (tempfile::tempdir().unwrap(), Start { namespace: "import", ..Start::default() });
-    let (node, file) = (Daemon::start(&folder.path().join("repo"), &start), folder.path().join("records.jsonl"));
+    let (folder, start) = (
+        tempfile::tempdir().unwrap(),
+        Start {
+            namespace: "import",
+            ..Start::default()
+        },
+    );
+    let (node, file) = (
+        Daemon::start(&folder.path().join("repo"), &start),
+        folder.path().join("records.jsonl"),
+    );
     let path = file.to_str().unwrap();
     let line = |n: usize| {
         let (cid, description) = (cid(&(n % 20).to_string()), "x".repeat(10_000));
-        format!("{}\n", serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]}))
+        format!(
+            "{}\n",
+            serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]})
+        )
     };
     fs::write(&file, (0..97).map(line).collect::<String>()).unwrap();
     assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
-    assert_eq!(node.json(&["meta", "query", "size>=77"])["records"].as_array().unwrap().len(), 20);
-    assert_eq!(node.ok(&["meta", "locations", &cid("1")]), b"shelf (record)\n");
+    assert_eq!(
+        node.json(&["meta", "query", "size>=77"])["records"]
+            .as_array()
+            .unwrap()
+            .len(),
+        20
+    );
+    assert_eq!(
+        node.ok(&["meta", "locations", &cid("1")]),
+        b"shelf (record)\n"
+    );
 
     fs::write(&file, node.ok(&["meta", "export"])).unwrap();
     let export = node.json(&["add", path])["cid"].clone();
@@ -77,22 +164,36 @@ fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
     assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
 
     fs::write(&file, line(0) + &"x".repeat(200_000)).unwrap();
-    assert!(node.fails(&["meta", "import", path]).contains("line 2: a record begins with '{'"));
+    assert!(
+        node.fails(&["meta", "import", path])
+            .contains("line 2: a record begins with '{'")
+    );
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn five_members_agree_after_three_were_killed_while_they_wrote() {
-    let (mut cluster, folder) = (crate::common::Cluster::start(1, 3), tempfile::tempdir().unwrap());
+    let (mut cluster, folder) = (
+        crate::common::Cluster::start(1, 3),
+        tempfile::tempdir().unwrap(),
+    );
     let (file, mut acknowledged) = (folder.path().join("records.jsonl"), Vec::new());
     for round in 0..3 {
-        let (writer, mut names) = (cluster.workers.remove(0), (0..).map(|n| cid(&format!("{round} {n}"))));
-        let records = || writer.json(&["meta", "query", &format!("author={}", writer.peer)])["records"].clone();
+        let (writer, mut names) = (
+            cluster.workers.remove(0),
+            (0..).map(|n| cid(&format!("{round} {n}"))),
+        );
+        let records = || {
+            writer.json(&["meta", "query", &format!("author={}", writer.peer)])["records"].clone()
+        };
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for _ in 0..200 {
                     let cids: Vec<String> = names.by_ref().take(40).collect();
-                    let lines: String = cids.iter().map(|cid| format!("{{\"cid\": \"{cid}\"}}\n")).collect();
+                    let lines: String = cids
+                        .iter()
+                        .map(|cid| format!("{{\"cid\": \"{cid}\"}}\n"))
+                        .collect();
                     fs::write(&file, lines).unwrap();
                     if !binary()
                         .args(["--api-url", &writer.api, "meta", "import"])
@@ -107,7 +208,9 @@ fn five_members_agree_after_three_were_killed_while_they_wrote() {
                     acknowledged.extend(cids);
                 }
             });
-            eventually("it writes", || (records().as_array().unwrap().len() == 100).then_some(()));
+            eventually("it writes", || {
+                (records().as_array().unwrap().len() == 100).then_some(())
+            });
             writer.signal(rustix::process::Signal::KILL);
         });
         let restarted = cluster.restart(&writer.kill());
@@ -116,7 +219,12 @@ fn five_members_agree_after_three_were_killed_while_they_wrote() {
     let digest = |daemon: &Daemon| daemon.json(&["meta", "stats"])["digest"].clone();
     eventually("the same records", || {
         let wanted = digest(&cluster.leecher);
-        cluster.workers.iter().chain(&cluster.masters).all(|member| digest(member) == wanted).then_some(())
+        cluster
+            .workers
+            .iter()
+            .chain(&cluster.masters)
+            .all(|member| digest(member) == wanted)
+            .then_some(())
     });
     let exported = String::from_utf8(cluster.leecher.ok(&["meta", "export"])).unwrap();
     assert!(acknowledged.len() >= 240 && acknowledged.iter().all(|cid| exported.contains(cid)));
@@ -125,24 +233,50 @@ fn five_members_agree_after_three_were_killed_while_they_wrote() {
 /// A daemon in a new folder.
 fn alone(namespace: &str) -> (tempfile::TempDir, Daemon) {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start { namespace, ..Start::default() });
+    let daemon = Daemon::start(
+        &folder.path().join("repo"),
+        &Start {
+            namespace,
+            ..Start::default()
+        },
+    );
     (folder, daemon)
 }
 
 /// The names of the records that match, sorted and joined.
 fn names(node: &Daemon, query: &str) -> String {
     let found = node.json(&["meta", "query", "--order", "name", query]);
-    found["records"].as_array().unwrap().iter().map(|record| record["name"].as_str().unwrap()).collect()
+    found["records"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|record| record["name"].as_str().unwrap())
+        .collect()
 }
 
 #[test]
 fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
     let (_folder, node) = alone("decimals");
     let put = |name: &str, properties: &[&str]| {
-        let (cid, flags) = (cid(name), properties.iter().flat_map(|property| ["--property", property]));
+        let (cid, flags) = (
+            cid(name),
+            properties
+                .iter()
+                .flat_map(|property| ["--property", property]),
+        );
         node.json(&[vec!["meta", "put", &cid, "--name", name], flags.collect()].concat())["properties"].clone()
     };
-    let stored = put("a", &["version=1.0", "phone=+4930123", "code=1234e10", "price=9.99", "n=1024", "t=-0.5"]);
+    let stored = put(
+        "a",
+        &[
+            "version=1.0",
+            "phone=+4930123",
+            "code=1234e10",
+            "price=9.99",
+            "n=1024",
+            "t=-0.5",
+        ],
+    );
     let expected = serde_json::json!({
         "version": "1.0", "phone": "+4930123", "code": "1234e10", "price": "9.99", "n": 1024, "t": "-0.5"
     });
@@ -170,12 +304,32 @@ fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
 #[test]
 fn a_malformed_query_is_an_error_and_names_and_words_may_be_in_any_script() {
     let (_folder, node) = alone("queries");
-    let about = ["--title", "東京の年次報告書", "--property", "Page count=12", "--property", "Pages=3"];
-    node.ok(&[&["meta", "put", &cid("a"), "--name", "İstanbul"], &about[..]].concat());
-    for query in ["\"page count\"=12", "pages=3", "PAGES>2", "name~İstanbul", "報告"] {
+    let about = [
+        "--title",
+        "東京の年次報告書",
+        "--property",
+        "Page count=12",
+        "--property",
+        "Pages=3",
+    ];
+    node.ok(&[
+        &["meta", "put", &cid("a"), "--name", "İstanbul"],
+        &about[..],
+    ]
+    .concat());
+    for query in [
+        "\"page count\"=12",
+        "pages=3",
+        "PAGES>2",
+        "name~İstanbul",
+        "報告",
+    ] {
         assert_eq!(names(&node, query), "İstanbul", "{query}");
     }
-    assert_eq!(node.ok(&["-q", "meta", "query"]), format!("{}\n", cid("a")).as_bytes());
+    assert_eq!(
+        node.ok(&["-q", "meta", "query"]),
+        format!("{}\n", cid("a")).as_bytes()
+    );
     for (query, why) in [
         ("tag=zzz or", "both sides"),
         ("or tag=zzz", "both sides"),
@@ -195,17 +349,40 @@ fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
     let (folder, node) = alone("versions");
     let file = folder.path().join("report.txt");
     fs::write(&file, "a report").unwrap();
-    let add = ["--cid-base", "base32", "add", file.to_str().unwrap(), "--tag", "extra"];
+    let add = [
+        "--cid-base",
+        "base32",
+        "add",
+        file.to_str().unwrap(),
+        "--tag",
+        "extra",
+    ];
     let v0 = node.json(&add[2..4])["cid"].as_str().unwrap().to_owned();
-    node.ok(&["meta", "put", &v0, "--title", "Annual", "--tag", "report", "--property", "pages=12"]);
+    node.ok(&[
+        "meta",
+        "put",
+        &v0,
+        "--title",
+        "Annual",
+        "--tag",
+        "report",
+        "--property",
+        "pages=12",
+    ]);
     let v1 = node.json(&add)["cid"].as_str().unwrap().to_owned();
     assert_ne!(v0, v1);
     let record = &node.json(&["meta", "get", &v0])["records"][0];
-    assert_eq!((&record["title"], &record["properties"]["pages"]), (&"Annual".into(), &12.into()));
+    assert_eq!(
+        (&record["title"], &record["properties"]["pages"]),
+        (&"Annual".into(), &12.into())
+    );
     assert_eq!(record["tags"], serde_json::json!(["extra", "report"]));
 
     assert_eq!(names(&node, &format!("cid={v1}")), "report.txt");
-    assert_eq!(node.json(&["--cid-base", "base32", "meta", "get", &v1])["records"][0]["cid"], *v1);
+    assert_eq!(
+        node.json(&["--cid-base", "base32", "meta", "get", &v1])["records"][0]["cid"],
+        *v1
+    );
     node.ok(&["meta", "put", &v1, "--name", "second"]);
     assert_eq!(names(&node, ""), "second");
     node.ok(&["meta", "rm", &v1]);
@@ -220,17 +397,32 @@ fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_ce
     let (folder, node) = alone("bad-imports");
     let lines = folder.path().join("records.jsonl");
     let line = |n: usize| {
-        let (description, tag) = ("x".repeat(10_000), "t".repeat(if n == 30 { 200 } else { 1 }));
-        format!("{}\n", serde_json::json!({"cid": cid(&n.to_string()), "description": description, "tags": [tag]}))
+        let (description, tag) = (
+            "x".repeat(10_000),
+            "t".repeat(if n == 30 { 200 } else { 1 }),
+        );
+        format!(
+            "{}\n",
+            serde_json::json!({"cid": cid(&n.to_string()), "description": description, "tags": [tag]})
+        )
     };
     fs::write(&lines, (1..80).map(line).collect::<String>()).unwrap();
     let error = node.fails(&["meta", "import", lines.to_str().unwrap()]);
-    assert!(error.contains("line 30: ") && error.contains("the 29 records before"), "{error}");
+    assert!(
+        error.contains("line 30: ") && error.contains("the 29 records before"),
+        "{error}"
+    );
 
     let (table, a, b) = (folder.path().join("records.csv"), cid("a"), cid("b"));
     for (text, why) in [
-        (format!("cid,title,tags\n{a},Report, annual,finance\n"), "line 2 has 4 cells"),
-        (format!("cid,title\n{a},\"12 inch\n{b},b\n"), "line 2 has a quote that is not closed"),
+        (
+            format!("cid,title,tags\n{a},Report, annual,finance\n"),
+            "line 2 has 4 cells",
+        ),
+        (
+            format!("cid,title\n{a},\"12 inch\n{b},b\n"),
+            "line 2 has a quote that is not closed",
+        ),
         (format!("cid,note,note\n{a},one,two\n"), "two columns"),
         (format!("cid,title\n{a},a\nzzz,b\n"), "zzz"),
     ] {
@@ -245,10 +437,16 @@ fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_ce
 #[ignore = "slow; .ci/run daemons runs it"]
 fn more_records_are_removed_than_fit_into_one_request() {
     let (folder, node) = alone("many-removals");
-    let (file, cids) = (folder.path().join("cids.csv"), Vec::from_iter((0..4_500).map(|n| cid(&n.to_string()))));
+    let (file, cids) = (
+        folder.path().join("cids.csv"),
+        Vec::from_iter((0..4_500).map(|n| cid(&n.to_string()))),
+    );
     fs::write(&file, format!("cid\n{}", cids.join("\n"))).unwrap();
     node.ok(&["meta", "import", file.to_str().unwrap()]);
-    node.ok(&["meta", "rm"].into_iter().chain(cids.iter().map(String::as_str)).collect::<Vec<_>>());
+    node.ok(&["meta", "rm"]
+        .into_iter()
+        .chain(cids.iter().map(String::as_str))
+        .collect::<Vec<_>>());
     assert_eq!(node.json(&["meta", "stats"])["records"], 0);
 }
 
@@ -256,9 +454,20 @@ fn more_records_are_removed_than_fit_into_one_request() {
 fn a_sync_fails_if_there_are_other_members_and_none_is_reached() {
     let (_folder, founder) = alone("only-member");
     founder.ok(&["cluster", "init"]);
-    eventually("a sync of the only member", || founder.run(&["meta", "sync"]).status.success().then_some(()));
+    eventually("a sync of the only member", || {
+        founder
+            .run(&["meta", "sync"])
+            .status
+            .success()
+            .then_some(())
+    });
 
     let mut cluster = crate::common::Cluster::start(1, 0);
     cluster.masters.remove(0).kill();
-    assert!(cluster.leecher.fails(&["meta", "sync"]).contains("no other member was reached"));
+    assert!(
+        cluster
+            .leecher
+            .fails(&["meta", "sync"])
+            .contains("no other member was reached")
+    );
 }

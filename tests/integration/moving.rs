@@ -16,12 +16,21 @@ use serde_json::{Value, json};
 
 /// Runs a command on a repo, without a daemon.
 fn run(repo: &Path, args: &[&str]) -> Output {
-    binary().arg("--repo").arg(repo).args(args).output().unwrap()
+    binary()
+        .arg("--repo")
+        .arg(repo)
+        .args(args)
+        .output()
+        .unwrap()
 }
 
 fn ok(repo: &Path, args: &[&str]) -> String {
     let out = run(repo, args);
-    assert!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{args:?}: {}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     String::from_utf8(out.stdout).unwrap()
 }
 
@@ -31,7 +40,12 @@ fn json(repo: &Path, args: &[&str]) -> Value {
 
 fn fails(repo: &Path, args: &[&str]) -> String {
     let out = run(repo, args);
-    assert_eq!(out.status.code(), Some(1), "{args:?}: {}", String::from_utf8_lossy(&out.stdout));
+    assert_eq!(
+        out.status.code(),
+        Some(1),
+        "{args:?}: {}",
+        String::from_utf8_lossy(&out.stdout)
+    );
     String::from_utf8(out.stderr).unwrap()
 }
 
@@ -51,8 +65,15 @@ fn content(mut ask: impl FnMut(&[&str]) -> String) -> RepoContent {
     };
     let mut pins = lines(&["pin", "ls", "--names", "--type", "recursive"]);
     pins.extend(lines(&["pin", "ls", "--names", "--type", "direct"]));
-    let (files, blocks) = (lines(&["files", "stat", "--hash", "/"]).remove(0), lines(&["refs", "local"]));
-    RepoContent { pins, files, blocks }
+    let (files, blocks) = (
+        lines(&["files", "stat", "--hash", "/"]).remove(0),
+        lines(&["refs", "local"]),
+    );
+    RepoContent {
+        pins,
+        files,
+        blocks,
+    }
 }
 
 fn content_of(repo: &Path) -> RepoContent {
@@ -82,18 +103,43 @@ fn write_all(path: &Path, bytes: &[u8]) {
 fn filled(dir: &Path, megabytes: usize) -> PathBuf {
     let (repo, tree) = (dir.join("from"), dir.join("tree"));
     for n in 0..megabytes * 2 {
-        write_all(&tree.join(format!("{}/{n}", n % 7)), &noise(n as u64, 500_000));
+        write_all(
+            &tree.join(format!("{}/{n}", n % 7)),
+            &noise(n as u64, 500_000),
+        );
     }
     write_all(&tree.join("hello"), b"hello world");
     write_all(&dir.join("loose"), b"nothing keeps this");
     write_all(&dir.join("direct"), b"kept alone");
     ok(&repo, &["init"]);
-    let root = json(&repo, &["add", "-r", tree.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let root = json(&repo, &["add", "-r", tree.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     ok(&repo, &["pin", "add", &root, "--name", "the tree"]);
-    ok(&repo, &["add", "--pin=false", dir.join("loose").to_str().unwrap()]);
-    let direct = json(&repo, &["add", "--pin=false", dir.join("direct").to_str().unwrap()]);
-    ok(&repo, &["pin", "add", "--direct", direct["cid"].as_str().unwrap(), "--name", "näme"]);
-    ok(&repo, &["files", "cp", &format!("/ipfs/{root}/hello"), "/greeting"]);
+    ok(
+        &repo,
+        &["add", "--pin=false", dir.join("loose").to_str().unwrap()],
+    );
+    let direct = json(
+        &repo,
+        &["add", "--pin=false", dir.join("direct").to_str().unwrap()],
+    );
+    ok(
+        &repo,
+        &[
+            "pin",
+            "add",
+            "--direct",
+            direct["cid"].as_str().unwrap(),
+            "--name",
+            "näme",
+        ],
+    );
+    ok(
+        &repo,
+        &["files", "cp", &format!("/ipfs/{root}/hello"), "/greeting"],
+    );
     repo
 }
 
@@ -104,52 +150,115 @@ fn a_repo_export_round_trips() {
     let (one, two) = (dir.path().join("one"), dir.path().join("two"));
     let all = content_of(&from);
     let done = json(&from, &["repo", "export", one.to_str().unwrap()]);
-    assert_eq!((done["blocks"].as_u64().unwrap(), &done["pins"]), (all.blocks.len() as u64, &json!(2)));
-    let mut names: Vec<_> =
-        fs::read_dir(&one).unwrap().map(|f| f.unwrap().file_name().into_string().unwrap()).collect();
+    assert_eq!(
+        (done["blocks"].as_u64().unwrap(), &done["pins"]),
+        (all.blocks.len() as u64, &json!(2))
+    );
+    let mut names: Vec<_> = fs::read_dir(&one)
+        .unwrap()
+        .map(|f| f.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
-    assert_eq!(names, ["blocks.car", "pins.jsonl", "repo.json", "state.bin"]);
-    let manifest: Value = serde_json::from_slice(&fs::read(one.join("repo.json")).unwrap()).unwrap();
-    assert_eq!((&manifest["format"], &manifest["version"]), (&json!("ipfs-kit-repo"), &json!(1)));
+    assert_eq!(
+        names,
+        ["blocks.car", "pins.jsonl", "repo.json", "state.bin"]
+    );
+    let manifest: Value =
+        serde_json::from_slice(&fs::read(one.join("repo.json")).unwrap()).unwrap();
+    assert_eq!(
+        (&manifest["format"], &manifest["version"]),
+        (&json!("ipfs-kit-repo"), &json!(1))
+    );
     assert_eq!(manifest["files_root"].as_str().unwrap(), all.files);
     assert!(fails(&from, &["repo", "export", one.to_str().unwrap()]).contains("exists already"));
     // The exported CAR is a regular archive.
     let to = dir.path().join("to");
     ok(&to, &["init"]);
-    ok(&to, &["dag", "import", one.join("blocks.car").to_str().unwrap()]);
+    ok(
+        &to,
+        &["dag", "import", one.join("blocks.car").to_str().unwrap()],
+    );
     let came = json(&to, &["repo", "import", one.to_str().unwrap()]);
-    assert_eq!((&came["blocks"], &came["pins_brought"]), (&json!(0), &json!(2)));
+    assert_eq!(
+        (&came["blocks"], &came["pins_brought"]),
+        (&json!(0), &json!(2))
+    );
     assert_eq!(content_of(&to), all);
     // The same with daemons on both repos, with keys and identity, and a second time.
     let daemon = Daemon::start(&from, &Start::default());
     let local = |args: &[&str]| ok(&from, args);
     local(&["repo", "export", "--with-keys", two.to_str().unwrap()]);
     assert!(two.join("identity.key").exists());
-    let remote = daemon.fails(&["repo", "export", "--with-keys", dir.path().join("three").to_str().unwrap()]);
+    let remote = daemon.fails(&[
+        "repo",
+        "export",
+        "--with-keys",
+        dir.path().join("three").to_str().unwrap(),
+    ]);
     assert!(remote.contains("keys do not pass"), "{remote}");
     let id = daemon.peer.clone();
     daemon.stop();
     let same = dir.path().join("same");
-    ok(&same, &["repo", "import", "--with-keys", "--with-identity", two.to_str().unwrap()]);
+    ok(
+        &same,
+        &[
+            "repo",
+            "import",
+            "--with-keys",
+            "--with-identity",
+            two.to_str().unwrap(),
+        ],
+    );
     assert_eq!(json(&same, &["id"])["id"], id.as_str());
-    let refused = fails(&to, &["repo", "import", "--with-identity", two.to_str().unwrap()]);
-    assert!(refused.contains("an identity already") && refused.contains("--repo"), "{refused}");
+    let refused = fails(
+        &to,
+        &["repo", "import", "--with-identity", two.to_str().unwrap()],
+    );
+    assert!(
+        refused.contains("an identity already") && refused.contains("--repo"),
+        "{refused}"
+    );
     let daemon = Daemon::start(&same, &Start::default());
     let came = daemon.json(&["repo", "import", two.to_str().unwrap()]);
-    assert_eq!((&came["blocks"], &came["pins_here"]), (&json!(0), &json!(2)));
-    assert_eq!(content(|args| String::from_utf8(daemon.ok(args)).unwrap()), all);
+    assert_eq!(
+        (&came["blocks"], &came["pins_here"]),
+        (&json!(0), &json!(2))
+    );
+    assert_eq!(
+        content(|args| String::from_utf8(daemon.ok(args)).unwrap()),
+        all
+    );
     // A different files tree is not replaced.
     daemon.ok(&["files", "mkdir", "/mine"]);
-    assert!(daemon.fails(&["repo", "import", two.to_str().unwrap()]).contains("--without-files"));
-    daemon.ok(&["repo", "import", "--files-to", "/theirs", two.to_str().unwrap()]);
-    assert_eq!(String::from_utf8(daemon.ok(&["files", "read", "/theirs/greeting"])).unwrap(), "hello world");
+    assert!(
+        daemon
+            .fails(&["repo", "import", two.to_str().unwrap()])
+            .contains("--without-files")
+    );
+    daemon.ok(&[
+        "repo",
+        "import",
+        "--files-to",
+        "/theirs",
+        two.to_str().unwrap(),
+    ]);
+    assert_eq!(
+        String::from_utf8(daemon.ok(&["files", "read", "/theirs/greeting"])).unwrap(),
+        "hello world"
+    );
     daemon.ok(&["files", "stat", "/mine"]);
 }
 
 /// Runs a command and kills it after `after`; true when it ended before.
 fn killed(repo: &Path, args: &[&str], after: Duration) -> bool {
-    let mut child =
-        binary().arg("--repo").arg(repo).args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut child = binary()
+        .arg("--repo")
+        .arg(repo)
+        .args(args)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     #[allow(clippy::disallowed_methods)]
     std::thread::sleep(after);
     child.kill().unwrap();
@@ -186,7 +295,10 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     }
     assert!(kills > 0, "the first kill came too late");
     let again = json(&to, &import);
-    assert_eq!((&again["blocks"], &again["pins_here"]), (&json!(0), &json!(2)));
+    assert_eq!(
+        (&again["blocks"], &again["pins_here"]),
+        (&json!(0), &json!(2))
+    );
     assert_eq!(content_of(&to), all);
     ok(&to, &["pin", "verify"]);
 }
@@ -201,7 +313,10 @@ fn a_running_node_can_be_imported() {
     let came = json(&to, &["repo", "import", "--from-kubo", &daemon.api]);
     let (mut all, moved) = (content_of_daemon(&daemon), content_of(&to));
     // Unpinned blocks are not imported.
-    assert_eq!(came["blocks"].as_u64().unwrap() + 1, all.blocks.len() as u64);
+    assert_eq!(
+        came["blocks"].as_u64().unwrap() + 1,
+        all.blocks.len() as u64
+    );
     all.blocks.retain(|cid| moved.blocks.contains(cid));
     assert_eq!(moved, all);
     ok(&to, &["pin", "verify"]);
@@ -216,9 +331,17 @@ fn content_of_daemon(daemon: &Daemon) -> RepoContent {
 }
 
 fn unpack(name: &str, to: &Path) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/fixtures")
+        .join(name);
     fs::create_dir_all(to).unwrap();
-    let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(to).status().unwrap();
+    let status = Command::new("tar")
+        .arg("-xzf")
+        .arg(archive)
+        .arg("-C")
+        .arg(to)
+        .status()
+        .unwrap();
     assert!(status.success());
 }
 
@@ -259,34 +382,73 @@ fn a_kubo_repo_is_imported_and_left_unchanged() {
     unpack("kubo-repo.tar.gz", dir.path());
     let (kubo, to) = (dir.path().join("kubo"), dir.path().join("to"));
     let (from, before) = (kubo.to_str().unwrap(), files(&kubo));
-    let args = ["repo", "import", "--from-kubo", from, "--with-keys", "--with-identity"];
+    let args = [
+        "repo",
+        "import",
+        "--from-kubo",
+        from,
+        "--with-keys",
+        "--with-identity",
+    ];
     let came = json(&to, &args);
-    assert_eq!((&came["pins_brought"], &came["files_missing"]), (&json!(5), &json!(0)));
-    assert_eq!((came["keys"].clone(), &came["left_behind"]), (json!(["old-key", "site"]), &json!([])));
+    assert_eq!(
+        (&came["pins_brought"], &came["files_missing"]),
+        (&json!(5), &json!(0))
+    );
+    assert_eq!(
+        (came["keys"].clone(), &came["left_behind"]),
+        (json!(["old-key", "site"]), &json!([]))
+    );
     assert_eq!(files(&kubo), before);
     assert_eq!(sorted_pins(&to), KUBO_PINS);
     assert_eq!(content_of(&to).files, KUBO_FILES);
     assert_eq!(json(&to, &["id"])["id"], KUBO_ID);
     ok(&to, &["pin", "verify"]);
     // A sharded directory and a large file are equal.
-    ok(&to, &["get", KUBO_TREE, "-o", dir.path().join("tree").to_str().unwrap()]);
+    ok(
+        &to,
+        &[
+            "get",
+            KUBO_TREE,
+            "-o",
+            dir.path().join("tree").to_str().unwrap(),
+        ],
+    );
     let tree = files(&dir.path().join("tree"));
     assert_eq!(tree.len(), 26);
     for n in 1..=24 {
-        assert_eq!(tree[&dir.path().join(format!("tree/deep/{n}.txt"))], format!("file {n}\n").as_bytes());
+        assert_eq!(
+            tree[&dir.path().join(format!("tree/deep/{n}.txt"))],
+            format!("file {n}\n").as_bytes()
+        );
     }
     assert_eq!(tree[&dir.path().join("tree/large")], vec![b'x'; 300_000]);
-    assert_eq!(ok(&to, &["files", "read", "/kept/note"]), "in the files tree\n");
+    assert_eq!(
+        ok(&to, &["files", "read", "/kept/note"]),
+        "in the files tree\n"
+    );
     let again = json(&to, &args);
-    assert_eq!((&again["blocks"], &again["pins_here"]), (&json!(0), &json!(5)));
+    assert_eq!(
+        (&again["blocks"], &again["pins_here"]),
+        (&json!(0), &json!(5))
+    );
     // No temporary files remain.
     ok(&to, &["id"]);
-    assert!(!to.join("scratch").read_dir().is_ok_and(|mut left| left.next().is_some()));
+    assert!(
+        !to.join("scratch")
+            .read_dir()
+            .is_ok_and(|mut left| left.next().is_some())
+    );
     // Without the flag keys are listed as skipped, which is no failure.
     let plain = dir.path().join("plain");
     ok(&plain, &["init"]);
     let came = json(&plain, &["repo", "import", "--from-kubo", from]);
-    let left: Vec<_> = came["left_behind"].as_array().unwrap().iter().map(|left| &left["name"]).collect();
+    let left: Vec<_> = came["left_behind"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|left| &left["name"])
+        .collect();
     assert_eq!(left, ["old-key", "site"]);
     assert!(!plain.join("keys").exists());
 }
@@ -302,22 +464,38 @@ fn a_locked_or_damaged_kubo_repo_is_reported() {
     let lock = fs::File::create(kubo.join("repo.lock")).unwrap();
     fcntl_lock(&lock, FlockOperation::LockExclusive).unwrap();
     let told = fails(&to, &args);
-    assert!(told.contains("a Kubo runs on") && told.contains("ipfs shutdown"), "{told}");
+    assert!(
+        told.contains("a Kubo runs on") && told.contains("ipfs shutdown"),
+        "{told}"
+    );
     drop(lock);
     // With one damaged block, the DAGs that contain it are skipped, and the rest is imported.
-    let large = files(&kubo.join("blocks")).into_iter().find(|(_, bytes)| bytes.len() > 200_000).unwrap().0;
+    let large = files(&kubo.join("blocks"))
+        .into_iter()
+        .find(|(_, bytes)| bytes.len() > 200_000)
+        .unwrap()
+        .0;
     let mut bent = fs::read(&large).unwrap();
     bent[1000] ^= 1;
     fs::write(&large, bent).unwrap();
     let told = fails(&to, &args);
-    assert!(told.contains(&format!("left behind: pin {KUBO_TREE}")), "{told}");
+    assert!(
+        told.contains(&format!("left behind: pin {KUBO_TREE}")),
+        "{told}"
+    );
     assert_eq!(sorted_pins(&to).len(), 3);
     ok(&to, &["pin", "verify"]);
-    fs::write(kubo.join("datastore_spec"), r#"{"type":"pebbleds","path":"pebbleds"}"#).unwrap();
+    fs::write(
+        kubo.join("datastore_spec"),
+        r#"{"type":"pebbleds","path":"pebbleds"}"#,
+    )
+    .unwrap();
     assert!(fails(&to, &args).contains("--from-kubo ADDRESS"));
     fs::remove_file(kubo.join("datastore_spec")).unwrap();
     assert!(fails(&to, &args).contains("~/.ipfs"));
-    assert!(fails(&to, &["repo", "import", "--from-kubo", "nowhere at all"]).contains("no such folder"));
+    assert!(
+        fails(&to, &["repo", "import", "--from-kubo", "nowhere at all"]).contains("no such folder")
+    );
 }
 
 /// Replaces a block by a filestore reference to `len` bytes at `offset` of a file or URL, as `ipfs add --nocopy` does.
@@ -325,8 +503,11 @@ fn refer(kubo: &Path, key: &str, to: &str, offset: u8, len: u8) {
     let mut record = vec![0x0a, to.len() as u8];
     record.extend_from_slice(to.as_bytes());
     record.extend([0x10, offset, 0x18, len]);
-    let mut datastore = rusty_leveldb::DB::open(kubo.join("datastore"), rusty_leveldb::Options::default()).unwrap();
-    datastore.put(format!("/filestore/{key}").as_bytes(), &record).unwrap();
+    let mut datastore =
+        rusty_leveldb::DB::open(kubo.join("datastore"), rusty_leveldb::Options::default()).unwrap();
+    datastore
+        .put(format!("/filestore/{key}").as_bytes(), &record)
+        .unwrap();
     datastore.close().unwrap();
 }
 
@@ -339,28 +520,55 @@ fn filestore_references_of_kubo_are_read_or_reported() {
     let mut taken = Vec::new();
     for text in ["in the files tree", "file 7\n"] {
         let blocks = files(&kubo.join("blocks"));
-        let has = |bytes: &[u8]| bytes.len() < 100 && bytes.windows(text.len()).any(|part| part == text.as_bytes());
+        let has = |bytes: &[u8]| {
+            bytes.len() < 100
+                && bytes
+                    .windows(text.len())
+                    .any(|part| part == text.as_bytes())
+        };
         let (path, bytes) = blocks.into_iter().find(|(_, bytes)| has(bytes)).unwrap();
         fs::remove_file(&path).unwrap();
-        taken.push((path.file_stem().unwrap().to_str().unwrap().to_owned(), bytes));
+        taken.push((
+            path.file_stem().unwrap().to_str().unwrap().to_owned(),
+            bytes,
+        ));
     }
-    let [(in_tree, tree_bytes), (pinned, pinned_bytes)] = &taken[..] else { panic!("two") };
+    let [(in_tree, tree_bytes), (pinned, pinned_bytes)] = &taken[..] else {
+        panic!("two")
+    };
     let beside = dir.path().join("my files/both");
     write_all(&beside, &[b"head ", &tree_bytes[..], pinned_bytes].concat());
     let len = |bytes: &Vec<u8>| bytes.len() as u8;
     refer(&kubo, in_tree, "my files/both", 5, len(tree_bytes));
-    refer(&kubo, pinned, "my files/both", 5 + len(tree_bytes), len(pinned_bytes));
+    refer(
+        &kubo,
+        pinned,
+        "my files/both",
+        5 + len(tree_bytes),
+        len(pinned_bytes),
+    );
     // Named by a link, as ~/.ipfs often is one: the files lie beside that.
     let moved = dir.path().join("elsewhere/kubo");
     fs::create_dir_all(moved.parent().unwrap()).unwrap();
     fs::rename(&kubo, &moved).unwrap();
     std::os::unix::fs::symlink(&moved, &kubo).unwrap();
-    let import = |name: &str| (dir.path().join(name), ["repo", "import", "--from-kubo", kubo.to_str().unwrap()]);
+    let import = |name: &str| {
+        (
+            dir.path().join(name),
+            ["repo", "import", "--from-kubo", kubo.to_str().unwrap()],
+        )
+    };
     let (whole, args) = import("whole");
     ok(&whole, &["init"]);
     let came = json(&whole, &args);
-    assert_eq!((&came["pins_brought"], &came["files_missing"]), (&json!(5), &json!(0)));
-    assert_eq!(ok(&whole, &["files", "read", "/kept/note"]), "in the files tree\n");
+    assert_eq!(
+        (&came["pins_brought"], &came["files_missing"]),
+        (&json!(5), &json!(0))
+    );
+    assert_eq!(
+        ok(&whole, &["files", "read", "/kept/note"]),
+        "in the files tree\n"
+    );
     ok(&whole, &["pin", "verify"]);
 
     // Modified and missing files are reported, and no URL is requested.
@@ -374,12 +582,24 @@ fn filestore_references_of_kubo_are_read_or_reported() {
     let (changed, args) = import("changed");
     ok(&changed, &["init"]);
     let told = fails(&changed, &args);
-    assert!(told.contains(&format!("left behind: pin {KUBO_TREE}")) && told.contains("my files/both"), "{told}");
-    assert!(told.contains("has changed") && told.contains("left behind: block ") && told.contains(&url), "{told}");
-    assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert!(
+        told.contains(&format!("left behind: pin {KUBO_TREE}")) && told.contains("my files/both"),
+        "{told}"
+    );
+    assert!(
+        told.contains("has changed") && told.contains("left behind: block ") && told.contains(&url),
+        "{told}"
+    );
+    assert_eq!(
+        listener.accept().unwrap_err().kind(),
+        std::io::ErrorKind::WouldBlock
+    );
     fs::remove_file(&beside).unwrap();
     let told = fails(&changed, &args);
-    assert!(told.contains("is gone") && told.contains("my files/both"), "{told}");
+    assert!(
+        told.contains("is gone") && told.contains("my files/both"),
+        "{told}"
+    );
 }
 
 /// The repo in the fixture, created by commit 8a426bf (layout 1), and the output of that build.
@@ -410,17 +630,35 @@ fn an_interrupted_migration_loses_nothing() {
         let repo = unpacked(&round.to_string());
         let version = || fs::read_to_string(repo.join("version")).unwrap();
         // At random times, and right after the layout number changes, when the journal is created.
-        let mut opening = binary().arg("--repo").arg(&repo).arg("id").stdout(Stdio::null()).spawn().unwrap();
+        let mut opening = binary()
+            .arg("--repo")
+            .arg(&repo)
+            .arg("id")
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap();
         while round % 3 > 0 && version() == "1" && opening.try_wait().unwrap().is_none() {}
-        let within = if round % 3 > 0 { Duration::from_millis(20) } else { took };
+        let within = if round % 3 > 0 {
+            Duration::from_millis(20)
+        } else {
+            took
+        };
         let after = within.mul_f64(random.below(1000) as f64 / 1000.0);
         #[allow(clippy::disallowed_methods)]
         std::thread::sleep(after);
         opening.kill().unwrap();
         kills += u32::from(!opening.wait().unwrap().success());
-        println!("round {round}: {after:?}, layout {}, journal {}", version(), repo.join("repo.journal").exists());
+        println!(
+            "round {round}: {after:?}, layout {}, journal {}",
+            version(),
+            repo.join("repo.journal").exists()
+        );
         // Opens the interrupted repo, and kills that process too.
-        killed(&repo, &["id"], took.mul_f64(random.below(1000) as f64 / 1000.0));
+        killed(
+            &repo,
+            &["id"],
+            took.mul_f64(random.below(1000) as f64 / 1000.0),
+        );
         assert_eq!(content_of(&repo), all, "round {round}");
         ok(&repo, &["pin", "verify"]);
     }
@@ -434,7 +672,11 @@ fn a_layout_2_repo_opens_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     unpack("killed-repo.tar.gz", dir.path());
     let repo = dir.path().join("killed");
-    assert!(fs::read(repo.join("repo.journal")).unwrap().starts_with(b"JNL1"));
+    assert!(
+        fs::read(repo.join("repo.journal"))
+            .unwrap()
+            .starts_with(b"JNL1")
+    );
     let pins = [
         "QmVre46roypkom8vSPA7uMYo4jn3ic3LQWSZpeseMk4VUp recursive",
         "bafkreiaxdxchf32dxiglxmhs2wnwijkfme3x76wvtu4cvw4kymikvouzvq direct näme",
@@ -442,8 +684,14 @@ fn a_layout_2_repo_opens_after_a_crash() {
     assert_eq!(sorted_pins(&repo), pins);
     ok(&repo, &["pin", "verify"]);
     assert_eq!(ok(&repo, &["files", "read", "/note"]), "a note");
-    assert_eq!(ok(&repo, &["files", "read", "/kept/deep/5.txt"]), "file 5\n");
-    assert_eq!(ok(&repo, &["files", "read", "/kept/large"]), "x".repeat(300_000));
+    assert_eq!(
+        ok(&repo, &["files", "read", "/kept/deep/5.txt"]),
+        "file 5\n"
+    );
+    assert_eq!(
+        ok(&repo, &["files", "read", "/kept/large"]),
+        "x".repeat(300_000)
+    );
     ok(&repo, &["repo", "verify"]);
 }
 
@@ -459,14 +707,22 @@ fn a_layout_1_repo_opens() {
     assert_eq!(json(&repo, &["id"])["id"], FIRST_ID);
     assert_eq!(sorted_pins(&repo), FIRST_PINS);
     ok(&repo, &["pin", "verify"]);
-    assert_eq!(ok(&repo, &["cat", FIRST_PINS[0].split(' ').next().unwrap()]), "kept alone");
+    assert_eq!(
+        ok(&repo, &["cat", FIRST_PINS[0].split(' ').next().unwrap()]),
+        "kept alone"
+    );
     assert_eq!(ok(&repo, &["cat", FIRST_LOOSE]), "nobody keeps this");
     // A file of several blocks, an empty one, a directory and a sharded one.
     let mut made: BTreeMap<PathBuf, Vec<u8>> = BTreeMap::new();
     made.insert(tree.join("hello"), b"hello world".to_vec());
     made.insert(tree.join("empty"), Vec::new());
     made.insert(tree.join("large"), vec![b'x'; 700_000]);
-    made.extend((1..=12).map(|n| (tree.join(format!("deep/{n}.txt")), format!("file {n}\n").into_bytes())));
+    made.extend((1..=12).map(|n| {
+        (
+            tree.join(format!("deep/{n}.txt")),
+            format!("file {n}\n").into_bytes(),
+        )
+    }));
     let pad = "n".repeat(180);
     made.extend((1..=1250).map(|n| (tree.join(format!("many/{pad}{n:04}")), b"x".to_vec())));
     ok(&repo, &["get", FIRST_TREE, "-o", tree.to_str().unwrap()]);
@@ -474,13 +730,25 @@ fn a_layout_1_repo_opens() {
     // Adding the same files returns the same CIDs, and new content can be added.
     assert_eq!(json(&repo, &["repo", "version"])["version"], "2");
     let (before, new) = (content_of(&repo), dir.path().join("new"));
-    assert_eq!(json(&repo, &["add", "-r", "--pin=false", tree.to_str().unwrap()])["cid"], FIRST_TREE);
+    assert_eq!(
+        json(&repo, &["add", "-r", "--pin=false", tree.to_str().unwrap()])["cid"],
+        FIRST_TREE
+    );
     assert_eq!(content_of(&repo), before);
     fs::write(&new, "added today").unwrap();
-    let added = json(&repo, &["add", new.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    ok(&repo, &["files", "cp", &format!("/ipfs/{FIRST_TREE}"), "/first"]);
+    let added = json(&repo, &["add", new.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    ok(
+        &repo,
+        &["files", "cp", &format!("/ipfs/{FIRST_TREE}"), "/first"],
+    );
     assert_eq!(ok(&repo, &["files", "read", "/first/hello"]), "hello world");
-    ok(&repo, &["pin", "rm", FIRST_PINS[2].split(' ').next().unwrap()]);
+    ok(
+        &repo,
+        &["pin", "rm", FIRST_PINS[2].split(' ').next().unwrap()],
+    );
     ok(&repo, &["pin", "verify"]);
     assert_eq!(ok(&repo, &["cat", &added]), "added today");
     // The repo can be exported.

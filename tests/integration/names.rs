@@ -12,16 +12,26 @@ const ONE: &str = "/ipfs/bafkqaa3pnzsq";
 const TWO: &str = "/ipfs/bafkqaa3uo5xq";
 
 fn start(folder: &TempDir, name: &str) -> Daemon {
-    Daemon::start(&folder.path().join(name), &Start { namespace: "names", ..Start::default() })
+    Daemon::start(
+        &folder.path().join(name),
+        &Start {
+            namespace: "names",
+            ..Start::default()
+        },
+    )
 }
 
 fn line(daemon: &Daemon, args: &[&str]) -> String {
-    String::from_utf8(daemon.ok(args)).unwrap().trim().to_owned()
+    String::from_utf8(daemon.ok(args))
+        .unwrap()
+        .trim()
+        .to_owned()
 }
 
 fn wait_until_resolved(daemon: &Daemon, name: &str, path: &str) {
     eventually("the name resolves", || {
-        (daemon.run(&["name", "resolve", name]).stdout.trim_ascii() == path.as_bytes()).then_some(())
+        (daemon.run(&["name", "resolve", name]).stdout.trim_ascii() == path.as_bytes())
+            .then_some(())
     });
 }
 
@@ -35,12 +45,18 @@ fn record(daemon: &Daemon, name: &str, file: &Path) -> Value {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_name_works_wherever_a_path_does() {
     let folder = TempDir::new().unwrap();
-    let (node, at) = (start(&folder, "repo"), |name| folder.path().join(name).to_str().unwrap().to_owned());
+    let (node, at) = (start(&folder, "repo"), |name| {
+        folder.path().join(name).to_str().unwrap().to_owned()
+    });
     fs::create_dir(at("site")).unwrap();
     fs::write(at("site/a.txt"), "hello").unwrap();
     let cid = line(&node, &["add", "-q", "-r", &at("site")]);
     let name = line(&node, &["name", "publish", "-Q", &format!("ipfs://{cid}")]);
-    for root in [format!("/ipns/{name}"), format!("ipns://{}", node.peer), format!("ipfs://{cid}")] {
+    for root in [
+        format!("/ipns/{name}"),
+        format!("ipns://{}", node.peer),
+        format!("ipfs://{cid}"),
+    ] {
         assert_eq!(line(&node, &["cat", &format!("{root}/a.txt")]), "hello");
         for command in [
             "ls",
@@ -59,25 +75,49 @@ fn a_name_works_wherever_a_path_does() {
             "stat",
         ] {
             let run = |path: &str| node.ok(&[command.split(' ').collect(), vec![path]].concat());
-            let output = |path: &str| String::from_utf8_lossy(&run(path)).replace(path, &cid).replace("/ipfs/", "");
-            assert_eq!(output(&root), output(&format!("/ipfs/{cid}")), "{command} {root}");
+            let output = |path: &str| {
+                String::from_utf8_lossy(&run(path))
+                    .replace(path, &cid)
+                    .replace("/ipfs/", "")
+            };
+            assert_eq!(
+                output(&root),
+                output(&format!("/ipfs/{cid}")),
+                "{command} {root}"
+            );
         }
     }
     let root = format!("/ipns/{name}");
     node.ok(&["get", &root, "--output-dir", &at("copies")]);
-    assert_eq!(fs::read(folder.path().join("copies").join(&name).join("a.txt")).unwrap(), b"hello");
+    assert_eq!(
+        fs::read(folder.path().join("copies").join(&name).join("a.txt")).unwrap(),
+        b"hello"
+    );
     node.ok(&["files", "cp", &root, "/"]);
-    assert_eq!(line(&node, &["files", "read", &format!("/{name}/a.txt")]), "hello");
+    assert_eq!(
+        line(&node, &["files", "read", &format!("/{name}/a.txt")]),
+        "hello"
+    );
     node.ok(&["files", "cp", "-p", ONE, &root]);
-    assert_eq!(node.json(&["files", "stat", &root])["size"], 3, "the tree's own folder /ipns comes first");
+    assert_eq!(
+        node.json(&["files", "stat", &root])["size"],
+        3,
+        "the tree's own folder /ipns comes first"
+    );
     node.ok(&["pin", "rm", &root]);
     node.fails(&["pin", "ls", &cid]);
 
     let alias = line(&node, &["key", "gen", "alias"]);
-    assert!(node.fails(&["name", "resolve", &alias]).contains("knows no DHT server"));
+    assert!(
+        node.fails(&["name", "resolve", &alias])
+            .contains("knows no DHT server")
+    );
     node.fails(&["name", "publish", "-k", "alias", &format!("{root}/missing")]);
     node.ok(&["name", "publish", "-k", "alias", &root]);
-    assert_eq!(line(&node, &["name", "resolve", &format!("{alias}/a.txt")]), format!("/ipfs/{cid}/a.txt"));
+    assert_eq!(
+        line(&node, &["name", "resolve", &format!("{alias}/a.txt")]),
+        format!("/ipfs/{cid}/a.txt")
+    );
     assert_eq!(line(&node, &["name", "resolve", "-r=false", &alias]), root);
     node.ok(&["name", "publish", &format!("/ipns/{alias}")]);
     assert!(node.fails(&["cat", &root]).contains("form a circle"));
@@ -92,41 +132,75 @@ fn a_name_published_alone_survives_a_kill_and_reaches_later_peers() {
     let (author, reader) = (start(&folder, "author"), start(&folder, "reader"));
     reader.ok(&["connect", &author.address()]);
     eventually("the peer is given the record", || {
-        reader.run(&["--offline", "name", "resolve", &name]).status.success().then_some(())
+        reader
+            .run(&["--offline", "name", "resolve", &name])
+            .status
+            .success()
+            .then_some(())
     });
     assert_eq!(line(&reader, &["name", "resolve", &name]), ONE);
     assert_eq!(author.json(&["name", "publish", TWO])["copies"], 1);
     author.stop();
-    assert_eq!(line(&reader, &["name", "resolve", &name]), TWO, "a DHT server need not wait for the TTL");
+    assert_eq!(
+        line(&reader, &["name", "resolve", &name]),
+        TWO,
+        "a DHT server need not wait for the TTL"
+    );
 }
 
 #[test]
 fn a_restored_repo_never_turns_a_name_back() {
     let folder = TempDir::new().unwrap();
-    let publish =
-        |node: &Daemon, args: &[&str]| node.json(&[&["name", "publish"], args].concat())["sequence"].as_u64().unwrap();
+    let publish = |node: &Daemon, args: &[&str]| {
+        node.json(&[&["name", "publish"], args].concat())["sequence"]
+            .as_u64()
+            .unwrap()
+    };
     let author = start(&folder, "author");
     let name = line(&author, &["name", "publish", "-Q", ONE]);
     let repo = author.stop();
-    assert!(Command::new("cp").arg("-a").arg(repo).arg(folder.path().join("backup")).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(repo)
+            .arg(folder.path().join("backup"))
+            .status()
+            .unwrap()
+            .success()
+    );
 
     let (author, reader) = (start(&folder, "author"), start(&folder, "reader"));
     let forgotten = [TWO, ONE, TWO].map(|path| publish(&author, &[path]))[2];
     let beyond_the_clock = publish(&author, &[TWO, "--sequence", "9000000000000000"]);
-    assert!(author.fails(&["name", "publish", ONE, "--sequence", "5"]).contains("has a newer record"));
+    assert!(
+        author
+            .fails(&["name", "publish", ONE, "--sequence", "5"])
+            .contains("has a newer record")
+    );
     let file = folder.path().join("record");
     record(&author, &name, &file);
     reader.ok(&["name", "put", &name, file.to_str().unwrap()]);
     author.stop();
 
     let restored = start(&folder, "backup");
-    assert!(publish(&restored, &[ONE]) > forgotten, "without a peer to ask");
+    assert!(
+        publish(&restored, &[ONE]) > forgotten,
+        "without a peer to ask"
+    );
     restored.ok(&["connect", &reader.address()]);
     wait_until_resolved(&restored, &name, TWO);
     assert_eq!(publish(&restored, &[ONE]), beyond_the_clock + 1);
     wait_until_resolved(&reader, &name, ONE);
-    assert!(reader.fails(&["name", "put", &name, file.to_str().unwrap()]).contains("has a newer record"));
-    assert!(reader.fails(&["name", "put", &reader.peer, file.to_str().unwrap()]).contains("signature does not match"));
+    assert!(
+        reader
+            .fails(&["name", "put", &name, file.to_str().unwrap()])
+            .contains("has a newer record")
+    );
+    assert!(
+        reader
+            .fails(&["name", "put", &reader.peer, file.to_str().unwrap()])
+            .contains("signature does not match")
+    );
 }
 
 #[test]
@@ -140,18 +214,35 @@ fn a_record_is_renewed_as_long_as_its_key_exists() {
     let renewed = eventually("it is renewed", || {
         Some(record(&node, &name, &file)).filter(|record| record["expires"] != first["expires"])
     });
-    assert_eq!((&renewed["sequence"], &renewed["value"]), (&first["sequence"], &first["value"]));
+    assert_eq!(
+        (&renewed["sequence"], &renewed["value"]),
+        (&first["sequence"], &first["value"])
+    );
     node.ok(&["key", "rm", "renamed"]);
-    eventually("it expires", || (!node.run(&["name", "resolve", &name]).status.success()).then_some(()));
-    assert!(node.fails(&["name", "inspect", file.to_str().unwrap(), "--verify", &name]).contains("expired"));
+    eventually("it expires", || {
+        (!node.run(&["name", "resolve", &name]).status.success()).then_some(())
+    });
+    assert!(
+        node.fails(&["name", "inspect", file.to_str().unwrap(), "--verify", &name])
+            .contains("expired")
+    );
 }
 
 #[test]
 fn members_of_a_cluster_use_the_name_of_a_leecher() {
-    let (cluster, file) = (Cluster::start(1, 1), tempfile::NamedTempFile::new().unwrap());
+    let (cluster, file) = (
+        Cluster::start(1, 1),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
     fs::write(&file, "three short words").unwrap();
-    let cid = line(&cluster.leecher, &["add", "-q", file.path().to_str().unwrap()]);
-    let path = format!("/ipns/{}", line(&cluster.leecher, &["name", "publish", "-Q", &cid]));
+    let cid = line(
+        &cluster.leecher,
+        &["add", "-q", file.path().to_str().unwrap()],
+    );
+    let path = format!(
+        "/ipns/{}",
+        line(&cluster.leecher, &["name", "publish", "-Q", &cid])
+    );
     for member in [&cluster.masters[0], &cluster.workers[0]] {
         wait_until_resolved(member, &path, &format!("/ipfs/{cid}"));
     }
@@ -168,13 +259,25 @@ fn dns_server(texts: [&'static str; 3]) -> String {
     std::thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((_, from)) = socket.recv_from(&mut query) {
-            let question = &query[12..][..query[12..].iter().position(|byte| *byte == 0).unwrap() + 5];
-            let (code, texts) = if question.eq_ignore_ascii_case(QUESTION) { (0, &texts[..]) } else { (3, &[][..]) };
-            let mut reply =
-                [&query[..2], &[0x85, 0x80 | code, 0, 1, 0, texts.len() as u8, 0, 0, 0, 0], question].concat();
+            let question =
+                &query[12..][..query[12..].iter().position(|byte| *byte == 0).unwrap() + 5];
+            let (code, texts) = if question.eq_ignore_ascii_case(QUESTION) {
+                (0, &texts[..])
+            } else {
+                (3, &[][..])
+            };
+            let mut reply = [
+                &query[..2],
+                &[0x85, 0x80 | code, 0, 1, 0, texts.len() as u8, 0, 0, 0, 0],
+                question,
+            ]
+            .concat();
             for text in texts {
-                let data: Vec<u8> =
-                    text.as_bytes().chunks(20).flat_map(|part| [&[part.len() as u8], part].concat()).collect();
+                let data: Vec<u8> = text
+                    .as_bytes()
+                    .chunks(20)
+                    .flat_map(|part| [&[part.len() as u8], part].concat())
+                    .collect();
                 reply.extend([0xc0, 12, 0, 16, 0, 1, 0, 0, 0, 60, 0, data.len() as u8]);
                 reply.extend(data);
             }
@@ -187,15 +290,39 @@ fn dns_server(texts: [&'static str; 3]) -> String {
 #[test]
 fn domains_resolve_by_dnslink_and_by_the_map() {
     let repo = TempDir::new().unwrap();
-    let server = dns_server(["v=spf1 -all", "dnslink=/ipfs/broken", "dnslink=/ipns/fixed.example.org"]);
+    let server = dns_server([
+        "v=spf1 -all",
+        "dnslink=/ipfs/broken",
+        "dnslink=/ipns/fixed.example.org",
+    ]);
     let cat = |map: &str, path: &str| {
-        let variables = [("IPFS_KIT_NAMES_DNS_SERVERS", server.as_str()), ("IPFS_NS_MAP", map)];
-        let out = binary().envs(variables).arg("--repo").arg(repo.path()).args(["cat", path]).output().unwrap();
-        String::from_utf8(if out.status.success() { out.stdout } else { out.stderr }).unwrap()
+        let variables = [
+            ("IPFS_KIT_NAMES_DNS_SERVERS", server.as_str()),
+            ("IPFS_NS_MAP", map),
+        ];
+        let out = binary()
+            .envs(variables)
+            .arg("--repo")
+            .arg(repo.path())
+            .args(["cat", path])
+            .output()
+            .unwrap();
+        String::from_utf8(if out.status.success() {
+            out.stdout
+        } else {
+            out.stderr
+        })
+        .unwrap()
     };
     let map = format!("other.example.org:{TWO},fixed.example.org:{ONE}");
     assert_eq!(cat(&map, "ipns://Site.example.org"), "one");
-    assert_eq!(cat(&format!("site.example.org:{TWO}"), "/ipns/site.example.org"), "two");
-    assert!(cat("", "/ipns/site.example.org").contains("_dnslink.fixed.example.org has no valid TXT record"));
+    assert_eq!(
+        cat(&format!("site.example.org:{TWO}"), "/ipns/site.example.org"),
+        "two"
+    );
+    assert!(
+        cat("", "/ipns/site.example.org")
+            .contains("_dnslink.fixed.example.org has no valid TXT record")
+    );
     assert!(cat("site.example.org", ONE).contains("IPFS_NS_MAP"));
 }

@@ -7,7 +7,10 @@ use crate::common::{Cluster, Daemon, Start, binary, eventually};
 fn add(daemon: &Daemon, text: &str) -> String {
     let file = daemon.repo.with_extension("txt");
     fs::write(&file, text).unwrap();
-    String::from_utf8(daemon.ok(&["add", "-Q", file.to_str().unwrap()])).unwrap().trim().to_owned()
+    String::from_utf8(daemon.ok(&["add", "-Q", file.to_str().unwrap()]))
+        .unwrap()
+        .trim()
+        .to_owned()
 }
 
 fn await_privacy(daemon: &Daemon, privacy: &str) {
@@ -16,16 +19,29 @@ fn await_privacy(daemon: &Daemon, privacy: &str) {
 
 fn start(repo: &Path, is_private: Option<&str>) -> Daemon {
     let env = Vec::from_iter(is_private.map(|value| ("IPFS_KIT_CLUSTER_PRIVATE", value)));
-    Daemon::start(repo, &Start { namespace: "privacy", env, ..Start::default() })
+    Daemon::start(
+        repo,
+        &Start {
+            namespace: "privacy",
+            env,
+            ..Start::default()
+        },
+    )
 }
 
 fn assert_withheld(holder: &Daemon, outsider: &Daemon, cid: &str) {
     outsider.ok(&["connect", &holder.address()]);
-    assert!(outsider.fails(&["cat", cid, "--timeout", "1s"]).contains("not found"));
+    assert!(
+        outsider
+            .fails(&["cat", cid, "--timeout", "1s"])
+            .contains("not found")
+    );
 }
 
 fn close(master: &Daemon) {
-    master.status_when("the feature level has risen", |status| status["feature_level"].as_u64() >= Some(6));
+    master.status_when("the feature level has risen", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
     master.ok(&["cluster", "config", "set", "cluster.private", "true"]);
 }
 
@@ -44,18 +60,36 @@ fn a_running_cluster_closes_and_opens_again() {
     assert_withheld(worker, &outsider, &secret);
 
     let public = add(&outsider, "public");
-    assert!(worker.fails(&["cat", &public, "--timeout", "1s"]).contains("pin add --outside"));
+    assert!(
+        worker
+            .fails(&["cat", &public, "--timeout", "1s"])
+            .contains("pin add --outside")
+    );
     worker.ok(&["pin", "add", "--outside", &public]);
     assert_eq!(master.ok(&["cat", &public]), b"public");
 
-    assert!(master.fails(&["cluster", "config", "rollback", "0"]).contains("would open"));
+    assert!(
+        master
+            .fails(&["cluster", "config", "rollback", "0"])
+            .contains("would open")
+    );
     master.ok(&["cluster", "config", "set", "cluster.private", "default"]);
     await_privacy(worker, "topics");
     assert_eq!(outsider.ok(&["cat", &secret]), b"salaries");
 
-    master.ok(&["cluster", "config", "set", "cluster.private_topics", "false"]);
+    master.ok(&[
+        "cluster",
+        "config",
+        "set",
+        "cluster.private_topics",
+        "false",
+    ]);
     await_privacy(worker, "open");
-    assert!(String::from_utf8(worker.run(&["doctor"]).stdout).unwrap().contains("cluster.private_topics true"));
+    assert!(
+        String::from_utf8(worker.run(&["doctor"]).stdout)
+            .unwrap()
+            .contains("cluster.private_topics true")
+    );
 }
 
 #[test]
@@ -71,7 +105,12 @@ fn a_former_member_stays_closed_until_its_own_setting_opens_it() {
     assert_withheld(&former, &outsider, &secret);
 
     let export = former.repo.with_file_name("export");
-    assert!(former.json(&["repo", "export", export.to_str().unwrap()]).to_string().contains("this node is private"));
+    assert!(
+        former
+            .json(&["repo", "export", export.to_str().unwrap()])
+            .to_string()
+            .contains("this node is private")
+    );
 
     let opened = start(&former.stop(), Some("false"));
     outsider.ok(&["connect", &opened.address()]);
@@ -90,11 +129,21 @@ fn a_cluster_that_was_founded_privately_is_restored_privately() {
     master.kill();
 
     let repo = folder.path().join("restored");
-    let restoring = binary().arg("--repo").arg(&repo).args(["cluster", "restore"]).arg(&backup).output();
-    assert!(restoring.as_ref().unwrap().status.success(), "{restoring:?}");
+    let restoring = binary()
+        .arg("--repo")
+        .arg(&repo)
+        .args(["cluster", "restore"])
+        .arg(&backup)
+        .output();
+    assert!(
+        restoring.as_ref().unwrap().status.success(),
+        "{restoring:?}"
+    );
     let restored = start(&repo, None);
     assert_eq!(restored.json(&["cluster", "status"])["privacy"], "private");
-    eventually("the mark is saved", || repo.join("cluster/private").exists().then_some(()));
+    eventually("the mark is saved", || {
+        repo.join("cluster/private").exists().then_some(())
+    });
 }
 
 #[test]
@@ -106,10 +155,21 @@ fn a_private_node_in_a_public_cluster_withholds_its_content_and_opens_an_alert()
     let address = master.address();
     let join = Some((&*address, token["token"].as_str().unwrap(), "worker"));
     let env = vec![("IPFS_KIT_CLUSTER_PRIVATE", "true")];
-    let worker =
-        Daemon::start(&folder.path().join("worker"), &Start { join, env, namespace: "privacy", ..Start::default() });
+    let worker = Daemon::start(
+        &folder.path().join("worker"),
+        &Start {
+            join,
+            env,
+            namespace: "privacy",
+            ..Start::default()
+        },
+    );
 
-    master.status_when("the leader warns", |status| status["warnings"].to_string().contains("its cluster is not"));
+    master.status_when("the leader warns", |status| {
+        status["warnings"]
+            .to_string()
+            .contains("its cluster is not")
+    });
     let secret = add(&worker, "salaries");
     assert_withheld(&worker, &master, &secret);
 

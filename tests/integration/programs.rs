@@ -75,7 +75,13 @@ fn master(folder: &Path) -> Daemon {
 
 /// As [`master`], with another binary.
 fn master_of(binary: &str, folder: &Path) -> Daemon {
-    with_program(folder, Start { program: binary, ..Start::default() })
+    with_program(
+        folder,
+        Start {
+            program: binary,
+            ..Start::default()
+        },
+    )
 }
 
 /// A daemon that runs the program, on a repo in `folder`.
@@ -84,8 +90,18 @@ fn with_program(folder: &Path, start: Start) -> Daemon {
     fs::write(&program, PROGRAM).unwrap();
     let lines: String = PROGRAM
         .lines()
-        .filter_map(|line| line.split_once(')').map(|(kind, _)| kind).filter(|kind| !kind.contains(' ')))
-        .map(|kind| format!("    - {kind}=/bin/sh {} {kind} {}\n", program.display(), folder.join(kind).display()))
+        .filter_map(|line| {
+            line.split_once(')')
+                .map(|(kind, _)| kind)
+                .filter(|kind| !kind.contains(' '))
+        })
+        .map(|kind| {
+            format!(
+                "    - {kind}=/bin/sh {} {kind} {}\n",
+                program.display(),
+                folder.join(kind).display()
+            )
+        })
         .collect();
     let crlf = folder.join("crlf.sh");
     fs::write(&crlf, "#!/bin/sh\r\ntrue\r\n").unwrap();
@@ -93,7 +109,11 @@ fn with_program(folder: &Path, start: Start) -> Daemon {
     let lines = format!("{lines}    - crlf={}\n", crlf.display());
     let settings = folder.join("settings.yaml");
     let limits = "  time_limit: 50s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
-    fs::write(&settings, format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n")).unwrap();
+    fs::write(
+        &settings,
+        format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n"),
+    )
+    .unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
     Daemon::start(&folder.join("repo"), &Start { extra, ..start })
 }
@@ -108,32 +128,93 @@ fn a_program_turns_files_into_files_within_its_limits() {
     fs::write(input.join("b.txt"), "two\n").unwrap();
     let added = daemon.json(&["add", "-r", input.to_str().unwrap()]);
     // The same job without a cluster and with one.
-    let job = ["job", "run", "upper", "--over", added["cid"].as_str().unwrap(), "--chunk", "2"];
+    let job = [
+        "job",
+        "run",
+        "upper",
+        "--over",
+        added["cid"].as_str().unwrap(),
+        "--chunk",
+        "2",
+    ];
     let alone = daemon.json(&[&job[..], &["--parallel", "0"]].concat());
     daemon.json(&["cluster", "init"]);
     assert_eq!(daemon.json(&job), alone);
-    let task = daemon.json(&["task", "submit", "upper", added["cid"].as_str().unwrap(), "--param", "x=1", "--wait"]);
+    let task = daemon.json(&[
+        "task",
+        "submit",
+        "upper",
+        added["cid"].as_str().unwrap(),
+        "--param",
+        "x=1",
+        "--wait",
+    ]);
     let result = task["result"].as_str().unwrap();
-    for (file, text) in [("a.txt", "ONE\n"), ("b.txt", "TWO\n"), ("params.json", r#"{"x":"1"}"#)] {
-        assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{result}/{file}")])).unwrap(), text);
+    for (file, text) in [
+        ("a.txt", "ONE\n"),
+        ("b.txt", "TWO\n"),
+        ("params.json", r#"{"x":"1"}"#),
+    ] {
+        assert_eq!(
+            String::from_utf8(daemon.ok(&["cat", &format!("{result}/{file}")])).unwrap(),
+            text
+        );
     }
 
-    assert!(daemon.fails(&["task", "result", task["id"].as_str().unwrap()]).contains("save it with -o"));
+    assert!(
+        daemon
+            .fails(&["task", "result", task["id"].as_str().unwrap()])
+            .contains("save it with -o")
+    );
 
     // A job: each task has two entries, and the results are in one folder.
     fs::write(input.join("c.txt"), "three\n").unwrap();
-    let over = daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    let all = daemon.json(&["add", input.join("a.txt").to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let over = daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let all = daemon.json(&["add", input.join("a.txt").to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let with = format!("a.txt={all}");
-    assert!(daemon.fails(&["job", "run", "upper", "--over", &over, "--with", &with]).contains("another name"));
     assert!(
-        daemon.fails(&["job", "run", "upper", "--over", &over, "--with", &with, "--with", &with]).contains("twice")
+        daemon
+            .fails(&["job", "run", "upper", "--over", &over, "--with", &with])
+            .contains("another name")
     );
-    let job = daemon.json(&["job", "run", "words", "--over", &over, "--chunk", "2", "--with", &format!("all={all}")]);
-    assert!(job["tasks"] == 2 && job["entries"] == 3 && job["failed"] == serde_json::json!([]), "{job}");
+    assert!(
+        daemon
+            .fails(&[
+                "job", "run", "upper", "--over", &over, "--with", &with, "--with", &with
+            ])
+            .contains("twice")
+    );
+    let job = daemon.json(&[
+        "job",
+        "run",
+        "words",
+        "--over",
+        &over,
+        "--chunk",
+        "2",
+        "--with",
+        &format!("all={all}"),
+    ]);
+    assert!(
+        job["tasks"] == 2 && job["entries"] == 3 && job["failed"] == serde_json::json!([]),
+        "{job}"
+    );
     let folder_of_results = job["cid"].as_str().unwrap();
-    for (file, text) in [("a.txt", "one one\n"), ("b.txt", "two one\n"), ("deep/c.txt.d", "three one\n")] {
-        assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{folder_of_results}/{file}")])).unwrap(), text);
+    for (file, text) in [
+        ("a.txt", "one one\n"),
+        ("b.txt", "two one\n"),
+        ("deep/c.txt.d", "three one\n"),
+    ] {
+        assert_eq!(
+            String::from_utf8(daemon.ok(&["cat", &format!("{folder_of_results}/{file}")])).unwrap(),
+            text
+        );
     }
     assert_eq!(
         daemon.json(&["files", "ls", "/"])["entries"],
@@ -143,16 +224,36 @@ fn a_program_turns_files_into_files_within_its_limits() {
     // The lines of a list, in a second stage over the results of the first.
     let list = folder.path().join("list");
     fs::write(&list, "x\n\ny\nz\n").unwrap();
-    let list = daemon.json(&["add", list.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    let job = daemon.json(&["job", "run", "lines", "--over", &list, "--chunk", "2", "--then", "words"]);
+    let list = daemon.json(&["add", list.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let job = daemon.json(&[
+        "job", "run", "lines", "--over", &list, "--chunk", "2", "--then", "words",
+    ]);
     assert!(job["tasks"] == 4 && job["entries"] == 6, "{job}");
     let cid = job["cid"].as_str().unwrap();
     for (line, text) in [("x", "line x \n"), ("z", "line z \n")] {
-        assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{cid}/{line}.txt")])).unwrap(), text);
+        assert_eq!(
+            String::from_utf8(daemon.ok(&["cat", &format!("{cid}/{line}.txt")])).unwrap(),
+            text
+        );
     }
-    let error =
-        daemon.fails(&["job", "run", "lines", "--over", &list, "--then", "words", "--with", &format!("y.txt={list}")]);
-    let before = error.split_once("'--over ").and_then(|(_, rest)| rest.split('\'').next()).expect(&error);
+    let error = daemon.fails(&[
+        "job",
+        "run",
+        "lines",
+        "--over",
+        &list,
+        "--then",
+        "words",
+        "--with",
+        &format!("y.txt={list}"),
+    ]);
+    let before = error
+        .split_once("'--over ")
+        .and_then(|(_, rest)| rest.split('\'').next())
+        .expect(&error);
     daemon.ok(&["repo", "gc"]);
     daemon.ok(&["pin", "ls", before]);
     assert_eq!(daemon.ok(&["cat", &format!("{before}/y.txt")]), b"line y\n");
@@ -169,8 +270,16 @@ fn a_program_turns_files_into_files_within_its_limits() {
         assert!(error.contains(why), "{kind}: {error}");
     }
     let failed = daemon.json(&["task", "list", "--state", "failed"]);
-    let failed = failed["tasks"].as_array().unwrap().iter().find(|task| task["kind"] == "fail").unwrap();
-    assert_eq!(daemon.ok(&["task", "logs", failed["id"].as_str().unwrap()]), b"not on my watch\n");
+    let failed = failed["tasks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|task| task["kind"] == "fail")
+        .unwrap();
+    assert_eq!(
+        daemon.ok(&["task", "logs", failed["id"].as_str().unwrap()]),
+        b"not on my watch\n"
+    );
     let large = folder.path().join("large");
     fs::create_dir(&large).unwrap();
     // Few blocks, but many files.
@@ -178,11 +287,23 @@ fn a_program_turns_files_into_files_within_its_limits() {
         fs::write(large.join(format!("{n}")), vec![0; 1 << 20]).unwrap();
     }
     let large = daemon.json(&["add", "-r", large.to_str().unwrap()]);
-    let error = daemon.fails(&["task", "submit", "upper", large["cid"].as_str().unwrap(), "--wait"]);
-    assert!(error.contains("the input takes more than 20 MiB"), "{error}");
+    let error = daemon.fails(&[
+        "task",
+        "submit",
+        "upper",
+        large["cid"].as_str().unwrap(),
+        "--wait",
+    ]);
+    assert!(
+        error.contains("the input takes more than 20 MiB"),
+        "{error}"
+    );
     // A process that lost its parent and ignores signals ends with the attempt too.
     let task = daemon.json(&["task", "submit", "escape", "--wait"]);
-    assert!(task["state"] == "completed" && task["result"].is_null(), "{task}");
+    assert!(
+        task["state"] == "completed" && task["result"].is_null(),
+        "{task}"
+    );
     assert!(!runs(&folder.path().join("escape")));
     // Nor does a chain of processes continue, of which each lives for a moment.
     let chain = || fs::read_to_string(folder.path().join("chain")).unwrap();
@@ -197,11 +318,17 @@ fn a_program_turns_files_into_files_within_its_limits() {
         .collect();
     assert!(ended.iter().all(|last| last != "3000\n"), "{ended:?}");
     // Where another attempt may succeed, the reason is in the task's status meanwhile.
-    for (kind, why) in [("memory", "used more than 300 MiB of memory"), ("absent", "cannot be started")] {
+    for (kind, why) in [
+        ("memory", "used more than 300 MiB of memory"),
+        ("absent", "cannot be started"),
+    ] {
         let task = daemon.json(&["task", "submit", kind]);
         eventually(why, || {
             let status = daemon.json(&["task", "status", task["id"].as_str().unwrap()]);
-            status["error"].as_str().is_some_and(|error| error.contains(why)).then_some(())
+            status["error"]
+                .as_str()
+                .is_some_and(|error| error.contains(why))
+                .then_some(())
         });
     }
 }
@@ -214,23 +341,42 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
     let input = folder.path().join("input");
     fs::create_dir_all(input.join("many")).unwrap();
     (0..6_000).for_each(|n| fs::write(input.join(format!("many/{n}")), "").unwrap());
-    let many = format!("{}/many", daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"].as_str().unwrap());
+    let many = format!(
+        "{}/many",
+        daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"]
+            .as_str()
+            .unwrap()
+    );
     let large = ["same", &many];
     let mut cases = vec![
         (&["sparse"][..], "wrote more than 20 MiB of files"),
         (&["empty"], "wrote more than 20 MiB of files"),
         (&large, "the input takes more than 20 MiB"),
         (&["pipe"], "left output/deep/pipe, which is neither a file"),
-        (&["nested"], "left output that cannot be read: File name too long"),
+        (
+            &["nested"],
+            "left output that cannot be read: File name too long",
+        ),
         (&["replace"], "removed or replaced the folder 'output'"),
         (&["bar"], "exit status 3: \u{fffd}[2Jstopped"),
     ];
     if !rustix::process::geteuid().is_root() {
-        cases.push((&["closed"], "left output that cannot be read: Permission denied"));
+        cases.push((
+            &["closed"],
+            "left output that cannot be read: Permission denied",
+        ));
     }
-    let outcome = |task: &[&str]| daemon.run(&[&["task", "submit", "--wait"], task].concat()).stderr;
-    let outcomes = cases.iter().map(|(task, why)| (task[0], *why, String::from_utf8(outcome(task)).unwrap()));
-    let wrong: Vec<_> = outcomes.filter(|(_, why, error)| !error.contains(why)).collect();
+    let outcome = |task: &[&str]| {
+        daemon
+            .run(&[&["task", "submit", "--wait"], task].concat())
+            .stderr
+    };
+    let outcomes = cases
+        .iter()
+        .map(|(task, why)| (task[0], *why, String::from_utf8(outcome(task)).unwrap()));
+    let wrong: Vec<_> = outcomes
+        .filter(|(_, why, error)| !error.contains(why))
+        .collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
@@ -238,15 +384,30 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
 fn a_daemon_names_the_handlers_whose_programs_are_missing() {
     let folder = tempfile::tempdir().unwrap();
     let mut daemon = binary();
-    daemon.arg("--repo").arg(folder.path()).args(["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]);
-    daemon.env("IPFS_KIT_TASKS_HANDLERS", "named=sh,whole=/bin/sh,absent=/no/such/program,folder=/bin");
-    let mut daemon = daemon.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(daemon.stdout.take().unwrap()).lines().map_while(Result::ok);
+    daemon.arg("--repo").arg(folder.path()).args([
+        "daemon",
+        "--api",
+        "127.0.0.1:0",
+        "--swarm",
+        "/ip4/127.0.0.1/tcp/0",
+    ]);
+    daemon.env(
+        "IPFS_KIT_TASKS_HANDLERS",
+        "named=sh,whole=/bin/sh,absent=/no/such/program,folder=/bin",
+    );
+    let mut daemon = daemon
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(daemon.stdout.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
     let ready = lines.any(|line| line == "Daemon is ready");
     daemon.kill().unwrap();
     let said = String::from_utf8(daemon.wait_with_output().unwrap().stderr).unwrap();
-    let named =
-        ["named", "whole", "absent", "folder"].map(|kind| said.contains(&format!("tasks of kind '{kind}' fail")));
+    let named = ["named", "whole", "absent", "folder"]
+        .map(|kind| said.contains(&format!("tasks of kind '{kind}' fail")));
     assert!(ready && named == [false, false, true, true], "{said}");
 }
 
@@ -257,7 +418,10 @@ fn a_program_that_signals_its_process_group_completes() {
     daemon.json(&["cluster", "init"]);
     let task = daemon.json(&["task", "submit", "group", "--wait"]);
     let task = daemon.json(&["task", "status", task["id"].as_str().unwrap()]);
-    assert!(task["attempts"] == 1 && task["result"].is_string(), "{task}");
+    assert!(
+        task["attempts"] == 1 && task["result"].is_string(),
+        "{task}"
+    );
 }
 
 #[test]
@@ -268,10 +432,21 @@ fn a_killed_supervisor_leaves_no_process_of_its_attempt() {
     let list = folder.path().join("list");
     fs::write(&list, "one").unwrap();
     let list = daemon.json(&["add", list.to_str().unwrap()]);
-    let job = daemon.run(&["job", "run", "orphan", "--over", list["cid"].as_str().unwrap(), "--parallel", "0"]);
+    let job = daemon.run(&[
+        "job",
+        "run",
+        "orphan",
+        "--over",
+        list["cid"].as_str().unwrap(),
+        "--parallel",
+        "0",
+    ]);
     assert!(!runs(&folder.path().join("orphan")));
     let printed = String::from_utf8(job.stdout).unwrap();
-    assert!(printed.contains("supervisor of the task's program was ended from outside"), "{printed}");
+    assert!(
+        printed.contains("supervisor of the task's program was ended from outside"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -291,55 +466,141 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
-    let submit = |kind: &str| daemon.json(&["task", "submit", kind])["id"].as_str().unwrap().to_owned();
+    let submit = |kind: &str| {
+        daemon.json(&["task", "submit", kind])["id"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
     let talk = submit("talk");
     let mut logs = binary();
-    logs.args(["--api-url", &daemon.api, "task", "logs", "--follow", &talk]).stdout(Stdio::piped());
+    logs.args(["--api-url", &daemon.api, "task", "logs", "--follow", &talk])
+        .stdout(Stdio::piped());
     let mut logs = logs.spawn().unwrap();
-    let mut printed = BufReader::new(logs.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let mut printed = BufReader::new(logs.stdout.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
     assert_eq!(printed.next().as_deref(), Some("begun"));
-    assert!(daemon.json(&["task", "explain", &talk])["reason"].as_str().unwrap().contains("runs attempt 1"));
+    assert!(
+        daemon.json(&["task", "explain", &talk])["reason"]
+            .as_str()
+            .unwrap()
+            .contains("runs attempt 1")
+    );
     fs::write(folder.path().join("talk"), "").unwrap();
     assert_eq!(printed.next().as_deref(), Some("done, ünd so weiter"));
     assert!(printed.next().is_none() && logs.wait().unwrap().success());
 
     let hang = submit("hang");
     let pid = folder.path().join("hang");
-    eventually("the program runs", || fs::metadata(&pid).ok().filter(|found| found.len() > 1));
-    assert_eq!(daemon.json(&["task", "list"])["tasks"][0]["id"], hang.as_str());
-    assert_eq!(daemon.json(&["task", "cancel", &hang])["state"], "cancelled");
+    eventually("the program runs", || {
+        fs::metadata(&pid).ok().filter(|found| found.len() > 1)
+    });
+    assert_eq!(
+        daemon.json(&["task", "list"])["tasks"][0]["id"],
+        hang.as_str()
+    );
+    assert_eq!(
+        daemon.json(&["task", "cancel", &hang])["state"],
+        "cancelled"
+    );
     eventually("the program has ended", || (!runs(&pid)).then_some(()));
-    assert!(daemon.fails(&["task", "watch", &hang]).contains("the task ended as cancelled"));
+    assert!(
+        daemon
+            .fails(&["task", "watch", &hang])
+            .contains("the task ended as cancelled")
+    );
     fs::remove_file(&pid).unwrap();
-    let again = daemon.json(&["task", "retry", &hang])["id"].as_str().unwrap().to_owned();
+    let again = daemon.json(&["task", "retry", &hang])["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     assert_ne!(again, hang);
-    eventually("it runs again", || fs::metadata(&pid).ok().filter(|found| found.len() > 1));
+    eventually("it runs again", || {
+        fs::metadata(&pid).ok().filter(|found| found.len() > 1)
+    });
     daemon.json(&["task", "cancel", &again]);
 
     // The tasks of a job end with its command.
-    let list = daemon.json(&["add", pid.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    let mut job = binary().args(["--api-url", &daemon.api, "job", "run", "hang", "--over", &list]).spawn().unwrap();
-    let running = eventually("the job has a task", || daemon.json(&["task", "list"])["tasks"].get(0).cloned());
+    let list = daemon.json(&["add", pid.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let mut job = binary()
+        .args([
+            "--api-url",
+            &daemon.api,
+            "job",
+            "run",
+            "hang",
+            "--over",
+            &list,
+        ])
+        .spawn()
+        .unwrap();
+    let running = eventually("the job has a task", || {
+        daemon.json(&["task", "list"])["tasks"].get(0).cloned()
+    });
     let id = running["id"].as_str().unwrap();
-    eventually("it runs", || daemon.json(&["task", "status", id])["worker"].is_string().then_some(()));
+    eventually("it runs", || {
+        daemon.json(&["task", "status", id])["worker"]
+            .is_string()
+            .then_some(())
+    });
     job.kill().unwrap();
     job.wait().unwrap();
-    assert!(daemon.fails(&["task", "watch", id]).contains("the task ended as cancelled"));
-    let error = daemon.fails(&["job", "run", "noop", "--over", &list, "--needs", "gpu", "--timeout", "1s"]);
+    assert!(
+        daemon
+            .fails(&["task", "watch", id])
+            .contains("the task ended as cancelled")
+    );
+    let error = daemon.fails(&[
+        "job",
+        "run",
+        "noop",
+        "--over",
+        &list,
+        "--needs",
+        "gpu",
+        "--timeout",
+        "1s",
+    ]);
     assert!(error.contains("no task has ended for 1s"), "{error}");
-    eventually("its task is cancelled", || daemon.json(&["task", "list"])["tasks"].get(0).is_none().then_some(()));
+    eventually("its task is cancelled", || {
+        daemon.json(&["task", "list"])["tasks"]
+            .get(0)
+            .is_none()
+            .then_some(())
+    });
 }
 
 #[test]
 fn a_program_ends_at_its_time_limit() {
     let folder = tempfile::tempdir().unwrap();
     let settings = folder.path().join("settings.yaml");
-    fs::write(&settings, "tasks:\n  time_limit: 1s\n  handlers: [slow=sleep 1000]\n").unwrap();
+    fs::write(
+        &settings,
+        "tasks:\n  time_limit: 1s\n  handlers: [slow=sleep 1000]\n",
+    )
+    .unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
-    let daemon = Daemon::start(&folder.path().join("repo"), &Start { extra, ..Start::default() });
+    let daemon = Daemon::start(
+        &folder.path().join("repo"),
+        &Start {
+            extra,
+            ..Start::default()
+        },
+    );
     daemon.json(&["cluster", "init"]);
-    let id = daemon.json(&["task", "submit", "slow", "--timeout", "8h"])["id"].as_str().unwrap().to_owned();
-    assert!(daemon.fails(&["task", "watch", &id]).contains("sleep ran for more than 1 s"));
+    let id = daemon.json(&["task", "submit", "slow", "--timeout", "8h"])["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    assert!(
+        daemon
+            .fails(&["task", "watch", &id])
+            .contains("sleep ran for more than 1 s")
+    );
     let task = daemon.json(&["task", "status", &id]);
     let lifetime_ms = task["expires_ms"].as_u64().unwrap() - task["accepted_ms"].as_u64().unwrap();
     assert_eq!((lifetime_ms + 60_000) / 3_600_000, 8);
@@ -352,11 +613,19 @@ fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
     daemon.json(&["cluster", "init"]);
     daemon.json(&["task", "submit", "hang"]);
     let pid = folder.path().join("hang");
-    eventually("the program runs", || fs::metadata(&pid).ok().filter(|found| found.len() > 1));
+    eventually("the program runs", || {
+        fs::metadata(&pid).ok().filter(|found| found.len() > 1)
+    });
     assert!(runs(&pid));
     let attempts = daemon.kill().join("scratch");
     eventually("the program has ended", || (!runs(&pid)).then_some(()));
-    eventually("its folder is gone", || fs::read_dir(&attempts).unwrap().next().is_none().then_some(()));
+    eventually("its folder is gone", || {
+        fs::read_dir(&attempts)
+            .unwrap()
+            .next()
+            .is_none()
+            .then_some(())
+    });
 }
 
 #[test]
@@ -364,12 +633,35 @@ fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
 fn a_job_whose_stages_end_is_not_stalled_and_names_their_results() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
-    let over = daemon.json(&["add", "-w", folder.path().join("program.sh").to_str().unwrap()])["cid"].clone();
+    let over = daemon.json(&[
+        "add",
+        "-w",
+        folder.path().join("program.sh").to_str().unwrap(),
+    ])["cid"]
+        .clone();
     let (over, stages) = (over.as_str().unwrap(), ["--then", "slow"].repeat(5));
-    let run = ["--timeout", "10s", "job", "run", "slow", "--over", over, "--parallel", "0"];
-    let output = binary().args(["--api-url", &daemon.api]).args(run).args(stages).output().unwrap();
+    let run = [
+        "--timeout",
+        "10s",
+        "job",
+        "run",
+        "slow",
+        "--over",
+        over,
+        "--parallel",
+        "0",
+    ];
+    let output = binary()
+        .args(["--api-url", &daemon.api])
+        .args(run)
+        .args(stages)
+        .output()
+        .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains(&format!("stage 2 runs over {over}")), "{said}");
+    assert!(
+        output.status.success() && said.contains(&format!("stage 2 runs over {over}")),
+        "{said}"
+    );
 }
 
 #[test]
@@ -377,7 +669,10 @@ fn a_program_sees_the_end_of_a_process_that_it_has_detached() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
-    assert_eq!(daemon.json(&["task", "submit", "detach", "--wait"])["state"], "completed");
+    assert_eq!(
+        daemon.json(&["task", "submit", "detach", "--wait"])["state"],
+        "completed"
+    );
 }
 
 #[test]
@@ -386,11 +681,17 @@ fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
     let leader = Daemon::start(folders[0].path(), &Start::default());
     leader.json(&["cluster", "init"]);
     let worker = worker_of(&leader, folders[1].path());
-    let id = leader.json(&["task", "submit", "again"])["id"].as_str().unwrap().to_owned();
-    eventually("the program has run for some heartbeats", || folders[1].path().join("again").exists().then_some(()));
+    let id = leader.json(&["task", "submit", "again"])["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    eventually("the program has run for some heartbeats", || {
+        folders[1].path().join("again").exists().then_some(())
+    });
     worker.kill();
     let _worker = with_program(folders[1].path(), Start::default());
-    let status = || Some(leader.json(&["task", "status", &id])).filter(|task| task["state"] == "completed");
+    let status =
+        || Some(leader.json(&["task", "status", &id])).filter(|task| task["state"] == "completed");
     assert_eq!(eventually("the task has completed", status)["attempts"], 2);
     assert_eq!(leader.ok(&["task", "logs", &id]), b"again\n");
 }
@@ -398,11 +699,20 @@ fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
 /// A worker of `leader` that runs the program.
 fn worker_of(leader: &Daemon, folder: &Path) -> Daemon {
     let (address, token) = (leader.address(), token(leader, "worker"));
-    with_program(folder, Start { join: Some((&address, &token, "worker")), ..Start::default() })
+    with_program(
+        folder,
+        Start {
+            join: Some((&address, &token, "worker")),
+            ..Start::default()
+        },
+    )
 }
 
 fn token(leader: &Daemon, role: &str) -> String {
-    leader.json(&["cluster", "token", "create", "--role", role])["token"].as_str().unwrap().to_owned()
+    leader.json(&["cluster", "token", "create", "--role", role])["token"]
+        .as_str()
+        .unwrap()
+        .to_owned()
 }
 
 /// With this timing the election takes about as long as a worker on a local network continues without a leader.
@@ -414,17 +724,31 @@ fn a_long_attempt_outlives_a_vanished_leader() {
     leader.json(&["cluster", "init", "--timing", "wan"]);
     let followers = [1, 2].map(|n| {
         let (address, token) = (leader.address(), token(&leader, "master"));
-        Daemon::start(folders[n].path(), &Start { join: Some((&address, &token, "master")), ..Start::default() })
+        Daemon::start(
+            folders[n].path(),
+            &Start {
+                join: Some((&address, &token, "master")),
+                ..Start::default()
+            },
+        )
     });
     let _worker = worker_of(&leader, folders[3].path());
     leader.status_when("three voters", |status| {
-        with_role(status, "master").iter().filter(|m| m["voter"] == true).count() == 3
+        with_role(status, "master")
+            .iter()
+            .filter(|m| m["voter"] == true)
+            .count()
+            == 3
     });
-    let id = leader.json(&["task", "submit", "tick"])["id"].as_str().unwrap().to_owned();
+    let id = leader.json(&["task", "submit", "tick"])["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let fences_after = |seconds: usize| {
         eventually("the program continues", || {
             let ticks = fs::read_to_string(folders[3].path().join("tick")).ok()?;
-            (ticks.lines().count() >= seconds).then(|| ticks.lines().map(str::to_owned).collect::<BTreeSet<_>>())
+            (ticks.lines().count() >= seconds)
+                .then(|| ticks.lines().map(str::to_owned).collect::<BTreeSet<_>>())
         })
     };
     fences_after(10);
@@ -439,10 +763,20 @@ fn garbage_is_collected_beside_a_running_program() {
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
     let task = daemon.json(&["task", "submit", "hang", "--direct"]);
-    eventually("the program runs", || folder.path().join("hang").exists().then_some(()));
-    let added = daemon.json(&["add", "--pin=false", folder.path().join("program.sh").to_str().unwrap()]);
+    eventually("the program runs", || {
+        folder.path().join("hang").exists().then_some(())
+    });
+    let added = daemon.json(&[
+        "add",
+        "--pin=false",
+        folder.path().join("program.sh").to_str().unwrap(),
+    ]);
     daemon.ok(&["repo", "gc"]);
-    assert!(daemon.fails(&["cat", "--offline", added["cid"].as_str().unwrap()]).contains("not found"));
+    assert!(
+        daemon
+            .fails(&["cat", "--offline", added["cid"].as_str().unwrap()])
+            .contains("not found")
+    );
     daemon.ok(&["task", "cancel", task["id"].as_str().unwrap()]);
 }
 
@@ -455,24 +789,50 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
     let task = id(&["task", "submit", "split", "--direct", "--timeout", "8h"]);
     let follow = |args: &[&str]| {
         let mut command = binary();
-        command.args(["--api-url", &daemon.api, "task"]).args(args).arg(&task).stdout(Stdio::piped()).spawn().unwrap()
+        command
+            .args(["--api-url", &daemon.api, "task"])
+            .args(args)
+            .arg(&task)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap()
     };
     let (mut watch, mut logs) = (follow(&["watch"]), follow(&["logs", "--follow"]));
-    let mut changes = BufReader::new(watch.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let mut changes = BufReader::new(watch.stdout.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
     assert!(changes.any(|line| line.starts_with("assigned")));
     let mut first = [0];
-    logs.stdout.as_mut().unwrap().read_exact(&mut first).unwrap();
+    logs.stdout
+        .as_mut()
+        .unwrap()
+        .read_exact(&mut first)
+        .unwrap();
     fs::write(folder.path().join("split"), "").unwrap();
-    assert_eq!([&first[..], &logs.wait_with_output().unwrap().stdout].concat(), "aä\n".as_bytes());
+    assert_eq!(
+        [&first[..], &logs.wait_with_output().unwrap().stdout].concat(),
+        "aä\n".as_bytes()
+    );
     assert!(changes.any(|line| line.starts_with("completed")) && watch.wait().unwrap().success());
 
     let minutes = |task: &str| {
         let report = daemon.json(&["task", "status", task]);
-        (report["expires_ms"].as_u64().unwrap() - report["accepted_ms"].as_u64().unwrap()).div_ceil(60_000)
+        (report["expires_ms"].as_u64().unwrap() - report["accepted_ms"].as_u64().unwrap())
+            .div_ceil(60_000)
     };
     assert!((478..=480).contains(&minutes(&id(&["task", "retry", &task]))));
     assert!((718..=720).contains(&minutes(&id(&["task", "retry", &task, "--timeout", "12h"]))));
-    let error = daemon.fails(&["task", "submit", "noop", "--needs", "absent", "--direct", "--wait", "--timeout", "2s"]);
+    let error = daemon.fails(&[
+        "task",
+        "submit",
+        "noop",
+        "--needs",
+        "absent",
+        "--direct",
+        "--wait",
+        "--timeout",
+        "2s",
+    ]);
     assert!(error.contains("ipfs-kit task watch"), "{error}");
 }
 
@@ -489,7 +849,10 @@ fn a_result_has_no_links_into_the_folder_of_its_attempt() {
     let (_folder, daemon) = founded();
     for (kind, link) in [("linked", "output/a"), ("absolute", "output/b")] {
         let error = daemon.fails(&["task", "submit", kind, "--wait"]);
-        assert!(error.contains(&format!("left {link}, a link to a file that is deleted")), "{error}");
+        assert!(
+            error.contains(&format!("left {link}, a link to a file that is deleted")),
+            "{error}"
+        );
     }
     assert!(daemon.json(&["task", "submit", "inner", "--wait"])["result"].is_string());
 }
@@ -497,7 +860,10 @@ fn a_result_has_no_links_into_the_folder_of_its_attempt() {
 #[test]
 fn memory_that_processes_share_counts_once() {
     let (_folder, daemon) = founded();
-    assert_eq!(daemon.json(&["task", "submit", "shared", "--wait"])["state"], "completed");
+    assert_eq!(
+        daemon.json(&["task", "submit", "shared", "--wait"])["state"],
+        "completed"
+    );
 }
 
 #[test]
@@ -513,13 +879,21 @@ fn a_log_says_how_much_of_it_is_gone() {
     let logs = daemon.run(&["task", "logs", task["id"].as_str().unwrap()]);
     let printed: usize = (1..=500_000).map(|n| format!("{n}\n").len()).sum();
     let note = format!("{} bytes", printed - logs.stdout.len());
-    assert!(String::from_utf8_lossy(&logs.stderr).contains(&note), "{note}: {:?}", logs.stderr);
+    assert!(
+        String::from_utf8_lossy(&logs.stderr).contains(&note),
+        "{note}: {:?}",
+        logs.stderr
+    );
 }
 
 #[test]
 fn a_script_that_cannot_start_is_reported_with_its_interpreter() {
     let (_folder, daemon) = founded();
-    let (_, _, error) =
-        http(&daemon, "POST /api/v1/tasks/run", &[("Content-Type", "application/json")], r#"{"kind": "crlf"}"#);
+    let (_, _, error) = http(
+        &daemon,
+        "POST /api/v1/tasks/run",
+        &[("Content-Type", "application/json")],
+        r#"{"kind": "crlf"}"#,
+    );
     assert!(error.contains("Windows line ends"), "{error}");
 }

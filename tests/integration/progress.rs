@@ -25,7 +25,9 @@ struct Sandbox {
 
 impl Sandbox {
     fn new() -> Sandbox {
-        let sandbox = Sandbox { folder: tempfile::tempdir().unwrap() };
+        let sandbox = Sandbox {
+            folder: tempfile::tempdir().unwrap(),
+        };
         assert!(sandbox.piped(&["init"]).status.success());
         fs::write(sandbox.path("large"), vec![7; SIZE]).unwrap();
         sandbox
@@ -37,7 +39,11 @@ impl Sandbox {
 
     fn command(&self, args: &[&str]) -> std::process::Command {
         let mut command = binary();
-        command.current_dir(&self.folder).args(["--repo", "repo"]).args(args).env("TERM", "xterm");
+        command
+            .current_dir(&self.folder)
+            .args(["--repo", "repo"])
+            .args(args)
+            .env("TERM", "xterm");
         command
     }
 
@@ -57,9 +63,23 @@ impl Sandbox {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
-        tcsetwinsize(&master, Winsize { ws_row: 24, ws_col: 110, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+        tcsetwinsize(
+            &master,
+            Winsize {
+                ws_row: 24,
+                ws_col: 110,
+                ws_xpixel: 0,
+                ws_ypixel: 0,
+            },
+        )
+        .unwrap();
         let name = ptsname(&master, Vec::new()).unwrap();
-        let slave: OwnedFd = rustix::fs::open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap();
+        let slave: OwnedFd = rustix::fs::open(
+            name.as_c_str(),
+            OFlags::RDWR | OFlags::NOCTTY,
+            Mode::empty(),
+        )
+        .unwrap();
         let reader = std::thread::spawn(move || {
             let (mut master, mut seen, mut piece) = (fs::File::from(master), Vec::new(), [0; 4096]);
             // Reading a pseudo-terminal ends with EIO once no process has it open.
@@ -68,7 +88,14 @@ impl Sandbox {
             }
             String::from_utf8_lossy(&seen).into_owned()
         });
-        let out = self.command(args).stdout(Stdio::piped()).stderr(slave).spawn().unwrap().wait_with_output().unwrap();
+        let out = self
+            .command(args)
+            .stdout(Stdio::piped())
+            .stderr(slave)
+            .spawn()
+            .unwrap()
+            .wait_with_output()
+            .unwrap();
         (out, reader.join().unwrap())
     }
 
@@ -77,7 +104,9 @@ impl Sandbox {
         let out = self.piped(args);
         let text = String::from_utf8(out.stderr).unwrap();
         text.lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|e| panic!("{args:?}: {e}: {line}")))
+            .map(|line| {
+                serde_json::from_str(line).unwrap_or_else(|e| panic!("{args:?}: {e}: {line}"))
+            })
             .collect()
     }
 }
@@ -107,22 +136,50 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     for (args, word) in &commands {
         let seen = sandbox.seen(args);
         // A quick command ends before its line is drawn a second time; the last line in a pipe has all its bytes.
-        assert!(seen.contains(word) && seen.contains("B/s"), "{args:?}: {seen:?}");
-        let lines = String::from_utf8(sandbox.piped(&[args.as_slice(), &["--progress"]].concat()).stderr).unwrap();
+        assert!(
+            seen.contains(word) && seen.contains("B/s"),
+            "{args:?}: {seen:?}"
+        );
+        let lines = String::from_utf8(
+            sandbox
+                .piped(&[args.as_slice(), &["--progress"]].concat())
+                .stderr,
+        )
+        .unwrap();
         let (done, _rate) = lines.lines().last().unwrap().split_once(',').unwrap();
-        let size = if args[0] == "dag" { "265.3 KiB" } else { "48.0 MiB" };
-        assert!(done.starts_with(&format!("{word} {size}")), "{args:?}: {lines}");
+        let size = if args[0] == "dag" {
+            "265.3 KiB"
+        } else {
+            "48.0 MiB"
+        };
+        assert!(
+            done.starts_with(&format!("{word} {size}")),
+            "{args:?}: {lines}"
+        );
         let silent = sandbox.piped(args);
-        assert!(silent.status.success() && silent.stderr.is_empty(), "{args:?}: {silent:?}");
+        assert!(
+            silent.status.success() && silent.stderr.is_empty(),
+            "{args:?}: {silent:?}"
+        );
         let quiet = sandbox.seen(&[args.as_slice(), &["--quiet"]].concat());
         assert!(quiet.is_empty(), "{args:?}: {quiet:?}");
         let none = sandbox.seen(&[args.as_slice(), &["--progress=false"]].concat());
         assert!(none.is_empty(), "{args:?}: {none:?}");
     }
-    assert_eq!(fs::metadata(sandbox.path("got")).unwrap().len(), SIZE as u64);
+    assert_eq!(
+        fs::metadata(sandbox.path("got")).unwrap().len(),
+        SIZE as u64
+    );
     // With --progress a pipe gets it too, as separate lines.
     let lines = String::from_utf8(sandbox.piped(&["cat", &cid, "--progress"]).stderr).unwrap();
-    assert!(lines.lines().last().unwrap().starts_with("written 48.0 MiB of 48.0 MiB, "), "{lines}");
+    assert!(
+        lines
+            .lines()
+            .last()
+            .unwrap()
+            .starts_with("written 48.0 MiB of 48.0 MiB, "),
+        "{lines}"
+    );
 }
 
 #[test]
@@ -137,23 +194,50 @@ fn progress_events_count_results_and_failures() {
     });
     assert_eq!(last, &expected);
     assert!(last["elapsed"].as_f64().unwrap() > 0.0);
-    let bytes: Vec<u64> = events.iter().map(|event| event["bytes"].as_u64().unwrap()).collect();
+    let bytes: Vec<u64> = events
+        .iter()
+        .map(|event| event["bytes"].as_u64().unwrap())
+        .collect();
     assert!(bytes.is_sorted(), "{bytes:?}");
 
     let cid = cid(&sandbox);
     let absent = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-    let out = sandbox.piped(&["get", &cid, absent, "--output-dir", "got", "--progress=json"]);
+    let out = sandbox.piped(&[
+        "get",
+        &cid,
+        absent,
+        "--output-dir",
+        "got",
+        "--progress=json",
+    ]);
     assert_eq!(out.status.code(), Some(1));
     let text = String::from_utf8(out.stderr).unwrap();
     let last = text.lines().rfind(|line| line.starts_with('{')).unwrap();
     let last: Value = serde_json::from_str(last).unwrap();
-    let counted = (&last["total"], &last["completed"], &last["failed"], &last["success_rate"]);
+    let counted = (
+        &last["total"],
+        &last["completed"],
+        &last["failed"],
+        &last["success_rate"],
+    );
     assert_eq!(counted, (&json!(2), &json!(2), &json!(1), &json!(0.5)));
 
-    let last = sandbox.events(&["pin", "add", &cid, "--progress=json"]).pop().unwrap();
-    assert_eq!((&last["what"], &last["completed"], &last["failed"]), (&json!("fetched"), &json!(1), &json!(0)));
-    let last = sandbox.events(&["cat", &cid, "--progress=json"]).pop().unwrap();
-    assert_eq!((&last["bytes"], &last["completed"]), (&json!(SIZE), &json!(1)));
+    let last = sandbox
+        .events(&["pin", "add", &cid, "--progress=json"])
+        .pop()
+        .unwrap();
+    assert_eq!(
+        (&last["what"], &last["completed"], &last["failed"]),
+        (&json!("fetched"), &json!(1), &json!(0))
+    );
+    let last = sandbox
+        .events(&["cat", &cid, "--progress=json"])
+        .pop()
+        .unwrap();
+    assert_eq!(
+        (&last["bytes"], &last["completed"]),
+        (&json!(SIZE), &json!(1))
+    );
     assert!(Path::new(&sandbox.path("got")).join(&cid).exists());
 }
 
@@ -161,13 +245,23 @@ fn progress_events_count_results_and_failures() {
 const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 fn daemon(sandbox: &Sandbox, repo: &str) -> Daemon {
-    Daemon::start(&sandbox.path(repo), &Start { namespace: "waiting", ..Start::default() })
+    Daemon::start(
+        &sandbox.path(repo),
+        &Start {
+            namespace: "waiting",
+            ..Start::default()
+        },
+    )
 }
 
 /// The final text on the terminal: the output after the last control sequence, which cleared the progress lines.
 fn left(seen: &str) -> &str {
-    let Some((_, last)) = seen.rsplit_once("\x1b[") else { return seen };
-    last.trim_start_matches(|c: char| c.is_ascii_digit()).get(1..).unwrap_or_default()
+    let Some((_, last)) = seen.rsplit_once("\x1b[") else {
+        return seen;
+    };
+    last.trim_start_matches(|c: char| c.is_ascii_digit())
+        .get(1..)
+        .unwrap_or_default()
 }
 
 #[test]
@@ -198,10 +292,16 @@ fn waiting_commands_report_missing_peers_at_once() {
                 // A command that ends within two seconds.
                 let args = [args, &["--timeout", "1500ms"]].concat();
                 let (out, seen) = sandbox.watched(&args);
-                assert!(out.status.code() == Some(1) && out.stdout.is_empty(), "{args:?}: {out:?} {seen:?}");
-                for said in
-                    [&format!("waiting for {ABSENT}"), "no peer is connected", "ipfs-kit connect ADDR", "--timeout"]
-                {
+                assert!(
+                    out.status.code() == Some(1) && out.stdout.is_empty(),
+                    "{args:?}: {out:?} {seen:?}"
+                );
+                for said in [
+                    &format!("waiting for {ABSENT}"),
+                    "no peer is connected",
+                    "ipfs-kit connect ADDR",
+                    "--timeout",
+                ] {
                     assert!(seen.contains(said), "{args:?}: {said}: {seen:?}");
                 }
                 assert!(left(&seen).starts_with("error: "), "{args:?}: {seen:?}");
@@ -210,8 +310,13 @@ fn waiting_commands_report_missing_peers_at_once() {
     });
     let piped = sandbox.piped(&["cat", ABSENT, "--timeout", "1s"]);
     let text = String::from_utf8(piped.stderr).unwrap();
-    assert!(text.starts_with("error: ") && text.lines().count() == 1, "{text}");
-    let quiet = sandbox.watched(&["cat", ABSENT, "--timeout", "1s", "--quiet"]).1;
+    assert!(
+        text.starts_with("error: ") && text.lines().count() == 1,
+        "{text}"
+    );
+    let quiet = sandbox
+        .watched(&["cat", ABSENT, "--timeout", "1s", "--quiet"])
+        .1;
     assert!(quiet.starts_with("error: "), "{quiet:?}");
     daemon.stop();
 }
@@ -223,7 +328,9 @@ fn waiting_commands_report_the_queried_peers() {
     daemon.ok(&["connect", &other.address()]);
     fs::write(sandbox.path("late"), "it comes late").unwrap();
     let late = sandbox.path("late");
-    let cid = String::from_utf8(daemon.ok(&["add", "--only-hash", "--quiet", late.to_str().unwrap()])).unwrap();
+    let cid =
+        String::from_utf8(daemon.ok(&["add", "--only-hash", "--quiet", late.to_str().unwrap()]))
+            .unwrap();
     let cid = cid.trim();
     let waits = || -> Value {
         let (status, _, body) = http(&daemon, "GET /api/v1/waits", &[], "");
@@ -238,13 +345,23 @@ fn waiting_commands_report_the_queried_peers() {
             let wait = waits()["waits"][0].clone();
             (wait["waited_ms"].as_u64()? >= 3000).then_some(wait)
         });
-        let counts = ["blocks", "asked", "refused", "providers", "coming"].map(|key| wait[key].as_u64().unwrap());
-        assert_eq!((&wait["cid"], &wait["root"], counts), (&json!(cid), &json!(cid), [1, 1, 1, 0, 0]));
+        let counts = ["blocks", "asked", "refused", "providers", "coming"]
+            .map(|key| wait[key].as_u64().unwrap());
+        assert_eq!(
+            (&wait["cid"], &wait["root"], counts),
+            (&json!(cid), &json!(cid), [1, 1, 1, 0, 0])
+        );
         other.ok(&["add", late.to_str().unwrap()]);
         let (out, seen) = reading.join().unwrap();
-        assert!(out.status.success() && out.stdout == b"it comes late", "{out:?}");
+        assert!(
+            out.status.success() && out.stdout == b"it comes late",
+            "{out:?}"
+        );
         assert!(seen.contains(&format!("waiting for {cid}")), "{seen:?}");
-        assert!(seen.contains("1 peer connected, 1 asked (1 without it), 0 providers found"), "{seen:?}");
+        assert!(
+            seen.contains("1 peer connected, 1 asked (1 without it), 0 providers found"),
+            "{seen:?}"
+        );
         assert!(left(&seen).trim().is_empty(), "{seen:?}");
     });
     assert_eq!(waits()["waits"], json!([]));
@@ -256,17 +373,38 @@ fn waiting_commands_report_the_queried_peers() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn dag_stat_outlasts_its_timeout_while_blocks_arrive() {
     let folder = tempfile::tempdir().unwrap();
-    let (settings, file) = (folder.path().join("settings.yaml"), folder.path().join("file"));
+    let (settings, file) = (
+        folder.path().join("settings.yaml"),
+        folder.path().join("file"),
+    );
     // The file takes eight seconds.
     fs::write(&settings, "network: {upload: 2MiB}").unwrap();
-    fs::write(&file, (0..4u32 << 20).flat_map(u32::to_be_bytes).collect::<Vec<u8>>()).unwrap();
-    let start = Start { namespace: "outlasts", ..Start::default() };
-    let limited = Start { extra: vec!["--config", settings.to_str().unwrap()], ..start.clone() };
+    fs::write(
+        &file,
+        (0..4u32 << 20)
+            .flat_map(u32::to_be_bytes)
+            .collect::<Vec<u8>>(),
+    )
+    .unwrap();
+    let start = Start {
+        namespace: "outlasts",
+        ..Start::default()
+    };
+    let limited = Start {
+        extra: vec!["--config", settings.to_str().unwrap()],
+        ..start.clone()
+    };
     let holder = Daemon::start(&folder.path().join("holder"), &limited);
     let reader = Daemon::start(&folder.path().join("reader"), &start);
-    let cid = holder.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let cid = holder.json(&["add", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     reader.json(&["connect", &holder.address()]);
-    assert_eq!(reader.json(&["dag", "stat", &cid, "--timeout", "3s"])["unique_blocks"], 65);
+    assert_eq!(
+        reader.json(&["dag", "stat", &cid, "--timeout", "3s"])["unique_blocks"],
+        65
+    );
 }
 
 #[test]
@@ -274,11 +412,21 @@ fn commands_that_work_in_silence_have_no_time_limit_by_default() {
     for command in [["pin", "verify"], ["repo", "gc"], ["meta", "sync"]] {
         let api = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = api.local_addr().unwrap().to_string();
-        let mut child = binary().args(["--api-url", &address]).args(command).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = binary()
+            .args(["--api-url", &address])
+            .args(command)
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
         let mut request = String::new();
-        BufReader::new(api.accept().unwrap().0).read_line(&mut request).unwrap();
+        BufReader::new(api.accept().unwrap().0)
+            .read_line(&mut request)
+            .unwrap();
         drop(api);
         child.wait().unwrap();
-        assert!(request.contains(&command.join("/")) && !request.contains("timeout=60000ms"), "{request}");
+        assert!(
+            request.contains(&command.join("/")) && !request.contains("timeout=60000ms"),
+            "{request}"
+        );
     }
 }

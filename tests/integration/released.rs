@@ -29,18 +29,31 @@ pub const RELEASES: [&str; 3] = ["7db4378", "da14d0b", "761b6a5"];
 const PORTS: [(&str, u16); 4] = [("m1", 24101), ("m2", 24102), ("m3", 24103), ("w1", 24104)];
 
 pub fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/fixtures/released")
+        .join(name)
 }
 
 /// Unpacks directories of the archive; `None` without `xz`.
 fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value)> {
-    if !Command::new("xz").arg("--version").output().is_ok_and(|out| out.status.success()) {
+    if !Command::new("xz")
+        .arg("--version")
+        .output()
+        .is_ok_and(|out| out.status.success())
+    {
         loudly("what released builds stored was NOT opened: there is no xz to unpack it with");
         return None;
     }
     let dir = tempfile::tempdir().unwrap();
     let archive = fixture(&format!("{release}.tar.xz"));
-    let status = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(dir.path()).args(folders).status().unwrap();
+    let status = Command::new("tar")
+        .arg("-xJf")
+        .arg(archive)
+        .arg("-C")
+        .arg(dir.path())
+        .args(folders)
+        .status()
+        .unwrap();
     assert!(status.success());
     let expected = std::fs::read(fixture(&format!("{release}.json"))).unwrap();
     Some((dir, serde_json::from_slice(&expected).unwrap()))
@@ -49,9 +62,18 @@ fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value
 /// Runs a command on a repo without a daemon, with the repo's settings.
 fn run(repo: &Path, args: &[&str]) -> Vec<u8> {
     let mut command = binary();
-    command.env_remove("IPFS_KIT_CONFIG").env("HOME", repo.parent().unwrap()).arg("--repo").arg(repo).args(args);
+    command
+        .env_remove("IPFS_KIT_CONFIG")
+        .env("HOME", repo.parent().unwrap())
+        .arg("--repo")
+        .arg(repo)
+        .args(args);
     let out = command.output().unwrap();
-    assert!(out.status.success(), "{args:?}: {}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{args:?}: {}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     out.stdout
 }
 
@@ -61,7 +83,9 @@ fn a_released_peer_repo_opens_completely() {
 }
 
 fn open_peer(release: &str) {
-    let Some((dir, expected)) = unpacked(release, &["peer"]) else { return };
+    let Some((dir, expected)) = unpacked(release, &["peer"]) else {
+        return;
+    };
     let (repo, expected) = (dir.path().join("peer"), &expected["peer"]);
     let json = |args: &[&str]| -> Value {
         serde_json::from_slice(&run(&repo, &[args, &["--format", "json"]].concat())).unwrap()
@@ -70,27 +94,48 @@ fn open_peer(release: &str) {
     assert_eq!(json(&["id"])["id"], expected["id"]);
     let pins = String::from_utf8(run(&repo, &["pin", "ls"])).unwrap();
     let pins: BTreeSet<&str> = pins.lines().collect();
-    let listed: BTreeSet<&str> = expected["pins"].as_array().unwrap().iter().map(|pin| pin.as_str().unwrap()).collect();
+    let listed: BTreeSet<&str> = expected["pins"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|pin| pin.as_str().unwrap())
+        .collect();
     assert_eq!(pins, listed);
     run(&repo, &["pin", "verify"]);
     run(&repo, &["repo", "verify"]);
     assert_eq!(json(&["files", "stat", "/"])["cid"], expected["tree"]);
-    assert_eq!(run(&repo, &["files", "read", "/work/2026/note"]), said("note").as_bytes());
+    assert_eq!(
+        run(&repo, &["files", "read", "/work/2026/note"]),
+        said("note").as_bytes()
+    );
     let large = run(&repo, &["cat", &format!("{}/large.bin", said("root"))]);
-    assert_eq!(data_encoding::HEXLOWER.encode(&Sha256::digest(large)), said("large_sha256"));
-    assert_eq!(json(&["dag", "get", said("value")])["to"], json!({ "/": said("direct") }));
+    assert_eq!(
+        data_encoding::HEXLOWER.encode(&Sha256::digest(large)),
+        said("large_sha256")
+    );
+    assert_eq!(
+        json(&["dag", "get", said("value")])["to"],
+        json!({ "/": said("direct") })
+    );
     let stat = json(&["repo", "stat"]);
-    assert_eq!((&stat["num_objects"], &stat["storage_max"]), (&expected["blocks"], &json!(5_000_000_000u64)));
+    assert_eq!(
+        (&stat["num_objects"], &stat["storage_max"]),
+        (&expected["blocks"], &json!(5_000_000_000u64))
+    );
 }
 
 /// Whether a response contains everything expected; later builds may add fields.
 fn says(answer: &Value, expected: &Value) -> bool {
     match (answer, expected) {
-        (Value::Object(answer), Value::Object(expected)) => {
-            expected.iter().all(|(key, value)| answer.get(key).is_some_and(|found| says(found, value)))
-        }
+        (Value::Object(answer), Value::Object(expected)) => expected
+            .iter()
+            .all(|(key, value)| answer.get(key).is_some_and(|found| says(found, value))),
         (Value::Array(answer), Value::Array(expected)) => {
-            answer.len() == expected.len() && answer.iter().zip(expected).all(|(found, value)| says(found, value))
+            answer.len() == expected.len()
+                && answer
+                    .iter()
+                    .zip(expected)
+                    .all(|(found, value)| says(found, value))
         }
         _ => answer == expected,
     }
@@ -107,7 +152,10 @@ fn eventually_says(what: &str, expected: &Value, run: impl Fn() -> Output) -> Va
         }
 
         if previous.as_ref() != Some(&out) {
-            println!("{what} still says {answer} {}", String::from_utf8_lossy(&out.stderr));
+            println!(
+                "{what} still says {answer} {}",
+                String::from_utf8_lossy(&out.stderr)
+            );
             previous = Some(out);
         }
         None
@@ -127,12 +175,28 @@ fn work(daemon: &Daemon) {
 /// Runs a task, then batches, each in one request, which only current builds take.
 fn work_in_one_request(daemon: &Daemon) {
     let order = json!({"kind": "noop", "wait_ms": 20_000}).to_string();
-    let (.., body) = http(daemon, "POST /api/v1/tasks", &[("Content-Type", "application/json")], order);
-    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["state"], "completed", "{body}");
+    let (.., body) = http(
+        daemon,
+        "POST /api/v1/tasks",
+        &[("Content-Type", "application/json")],
+        order,
+    );
+    assert_eq!(
+        serde_json::from_str::<Value>(&body).unwrap()["state"],
+        "completed",
+        "{body}"
+    );
 
     for direct in [true, false] {
-        let tasks = batches::submit(daemon, &json!({"tasks": batches::noops(5), "direct": direct, "wait_ms": 20_000}));
-        assert_eq!(batches::column(&tasks, "state"), ["completed"; 5], "{tasks:?}");
+        let tasks = batches::submit(
+            daemon,
+            &json!({"tasks": batches::noops(5), "direct": direct, "wait_ms": 20_000}),
+        );
+        assert_eq!(
+            batches::column(&tasks, "state"),
+            ["completed"; 5],
+            "{tasks:?}"
+        );
     }
 }
 
@@ -146,17 +210,31 @@ fn state_of(repo: &Path) -> (u32, [u8; 32]) {
     let state = StateReader::new(KvTables(repo.open_kv("cluster").unwrap()));
     let found = (state.level().unwrap(), state.state_hash().unwrap());
     drop(state);
-    tokio::runtime::Runtime::new().unwrap().block_on(repo.close());
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(repo.close());
     found
 }
 
 /// The variable that sets a daemon's clock back to a minute after `repo` was written. Later its certificate has
 /// expired and its tasks are pruned.
 fn clock_of(repo: &Path) -> (&'static str, String) {
-    let age = repo.metadata().unwrap().modified().unwrap().elapsed().unwrap_or_default();
-    let (library, back) = (repo.with_extension("so"), format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60)));
-    let built =
-        Command::new("cc").args(["-shared", "-fPIC", &back, "-o"]).arg(&library).arg(fixture("clock.c")).status();
+    let age = repo
+        .metadata()
+        .unwrap()
+        .modified()
+        .unwrap()
+        .elapsed()
+        .unwrap_or_default();
+    let (library, back) = (
+        repo.with_extension("so"),
+        format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60)),
+    );
+    let built = Command::new("cc")
+        .args(["-shared", "-fPIC", &back, "-o"])
+        .arg(&library)
+        .arg(fixture("clock.c"))
+        .status();
     assert!(built.unwrap().success());
     ("LD_PRELOAD", library.display().to_string())
 }
@@ -167,30 +245,51 @@ fn released_cluster_repos_open_completely() {
 }
 
 fn open_cluster(release: &str) {
-    let Some((dir, expected)) = unpacked(release, &["m1", "m2", "m3", "w1"]) else { return };
+    let Some((dir, expected)) = unpacked(release, &["m1", "m2", "m3", "w1"]) else {
+        return;
+    };
     let (expected, answers) = (&expected["cluster"], &expected["answers"]);
     let (variable, clock) = clock_of(&dir.path().join("m1"));
     let daemons = PORTS.map(|(name, port)| {
         // Another checkout may run this test at the same time.
-        eventually("the port is free", || TcpListener::bind(("127.0.0.1", port)).ok());
+        eventually("the port is free", || {
+            TcpListener::bind(("127.0.0.1", port)).ok()
+        });
         let swarm = format!("/ip4/127.0.0.1/tcp/{port}");
         let env = vec![(variable, clock.as_str())];
-        Daemon::start(&dir.path().join(name), &Start { namespace: "released", swarm: &swarm, env, ..Start::default() })
+        Daemon::start(
+            &dir.path().join(name),
+            &Start {
+                namespace: "released",
+                swarm: &swarm,
+                env,
+                ..Start::default()
+            },
+        )
     });
     let [first, .., worker] = &daemons;
     let members = &expected["status"]["members"];
-    let status = first.status_when("all are alive", |s| s["leader"].is_string() && says(&s["members"], members));
+    let status = first.status_when("all are alive", |s| {
+        s["leader"].is_string() && says(&s["members"], members)
+    });
     assert_eq!(status["cluster"], expected["status"]["cluster"]);
     assert!(index(&status, "applied") >= index(&expected["status"], "applied"));
     for daemon in &daemons {
         for task in ["counted", "last"] {
             let id = expected[task]["id"].as_str().unwrap();
             let answer = daemon.json(&["task", "status", id]);
-            assert!(says(&answer, &expected[task]), "{answer} is not {}", expected[task]);
+            assert!(
+                says(&answer, &expected[task]),
+                "{answer} is not {}",
+                expected[task]
+            );
         }
     }
     let counted = expected["counted"]["id"].as_str().unwrap();
-    assert_eq!(first.ok(&["task", "result", counted]), expected["result"].as_str().unwrap().as_bytes());
+    assert_eq!(
+        first.ok(&["task", "result", counted]),
+        expected["result"].as_str().unwrap().as_bytes()
+    );
     work(worker);
     work_in_one_request(worker);
     // All masters run the current build.
@@ -198,11 +297,20 @@ fn open_cluster(release: &str) {
     // Each key is a member's name and a command.
     for (asked, expected) in answers.as_object().into_iter().flatten() {
         let words: Vec<&str> = asked.split(' ').collect();
-        let daemon = &daemons[PORTS.iter().position(|(name, _)| *name == words[0]).unwrap()];
+        let daemon = &daemons[PORTS
+            .iter()
+            .position(|(name, _)| *name == words[0])
+            .unwrap()];
         let args = [&words[1..], &["--format", "json"]].concat();
-        eventually_says(&format!("{release}: {asked}"), expected, || daemon.run(&args));
+        eventually_says(&format!("{release}: {asked}"), expected, || {
+            daemon.run(&args)
+        });
     }
-    for pin in answers["m1 cluster pin ls"]["pins"].as_array().into_iter().flatten() {
+    for pin in answers["m1 cluster pin ls"]["pins"]
+        .as_array()
+        .into_iter()
+        .flatten()
+    {
         outlasts_an_owner(first, pin);
         // The export fails if a block is lost.
         first.ok(&["dag", "export", pin["cid"].as_str().unwrap()]);
@@ -211,7 +319,11 @@ fn open_cluster(release: &str) {
         dataset_continues(worker, log);
     }
     if let Some(listed) = answers.get("w1 key list") {
-        name_moves(worker, &listed["keys"][1], expected["counted"]["result"].as_str().unwrap());
+        name_moves(
+            worker,
+            &listed["keys"][1],
+            expected["counted"]["result"].as_str().unwrap(),
+        );
     }
     for daemon in daemons {
         daemon.stop();
@@ -224,7 +336,11 @@ fn outlasts_an_owner(master: &Daemon, released: &Value) {
     let pinned = || {
         eventually("it has its copies", || {
             let listed = master.json(&["cluster", "pin", "ls", "--state", "pinned"]);
-            listed["pins"].as_array()?.iter().find(|pin| pin["cid"] == cid).cloned()
+            listed["pins"]
+                .as_array()?
+                .iter()
+                .find(|pin| pin["cid"] == cid)
+                .cloned()
         })
     };
 
@@ -238,7 +354,12 @@ fn outlasts_an_owner(master: &Daemon, released: &Value) {
     }
     let after = pinned();
     assert!(says(&after, &details), "{after}");
-    assert!(["created_ms", "target", "labels"].iter().all(|key| before[key] == after[key]), "{before} became {after}");
+    assert!(
+        ["created_ms", "target", "labels"]
+            .iter()
+            .all(|key| before[key] == after[key]),
+        "{before} became {after}"
+    );
 }
 
 /// A released alias leads to the files of its version, and the next push gets the next number.
@@ -248,13 +369,28 @@ fn dataset_continues(member: &Daemon, log: &Value) {
     member.ok(&["dataset", "pull", "weather@checked", "-o", path]);
 
     let pushed = member.json(&["dataset", "push", "weather", path]);
-    assert!(says(&pushed, &json!({"version": 3, "cid": log["versions"][1]["cid"]})), "{pushed}");
+    assert!(
+        says(
+            &pushed,
+            &json!({"version": 3, "cid": log["versions"][1]["cid"]})
+        ),
+        "{pushed}"
+    );
 }
 
 /// A released key signs a record that replaces the released one.
 fn name_moves(member: &Daemon, key: &Value, cid: &str) {
-    member.ok(&["name", "publish", "--key", key["name"].as_str().unwrap(), cid]);
-    assert_eq!(member.json(&["name", "resolve", key["id"].as_str().unwrap()])["path"], format!("/ipfs/{cid}"));
+    member.ok(&[
+        "name",
+        "publish",
+        "--key",
+        key["name"].as_str().unwrap(),
+        cid,
+    ]);
+    assert_eq!(
+        member.json(&["name", "resolve", key["id"].as_str().unwrap()])["path"],
+        format!("/ipfs/{cid}")
+    );
 }
 
 /// A cluster of both builds; `IPFS_KIT_RELEASED` names the old binary.
@@ -272,27 +408,49 @@ impl Mixed {
             loudly("SKIPPED: members of two builds together; tests/rigs/released.sh runs them");
             return None;
         };
-        Some(Mixed { dir: tempfile::tempdir().unwrap(), released, swarm: RefCell::default() })
+        Some(Mixed {
+            dir: tempfile::tempdir().unwrap(),
+            released,
+            swarm: RefCell::default(),
+        })
     }
 
     /// Starts a node of the old or the current build; it joins with `join` unless it is a member.
     fn start(&self, name: &str, old: bool, join: Option<(&Daemon, &str)>) -> Daemon {
-        self.try_start(name, old, join).unwrap_or_else(|said| panic!("{name} did not start: {said}"))
+        self.try_start(name, old, join)
+            .unwrap_or_else(|said| panic!("{name} did not start: {said}"))
     }
 
-    fn try_start(&self, name: &str, old: bool, join: Option<(&Daemon, &str)>) -> Result<Daemon, String> {
+    fn try_start(
+        &self,
+        name: &str,
+        old: bool,
+        join: Option<(&Daemon, &str)>,
+    ) -> Result<Daemon, String> {
         let program = if old { &self.released } else { "" };
         let swarm = self.swarm.borrow().get(name).cloned().unwrap_or_default();
-        let plain = Start { namespace: "mixed", program, swarm: &swarm, ..Start::default() };
+        let plain = Start {
+            namespace: "mixed",
+            program,
+            swarm: &swarm,
+            ..Start::default()
+        };
         let daemon = self.try_start_as(name, plain, join)?;
         let address = daemon.swarm[0].split("/p2p/").next().unwrap().to_owned();
         self.swarm.borrow_mut().insert(name.to_owned(), address);
         Ok(daemon)
     }
 
-    fn try_start_as(&self, name: &str, plain: Start, join: Option<(&Daemon, &str)>) -> Result<Daemon, String> {
+    fn try_start_as(
+        &self,
+        name: &str,
+        plain: Start,
+        join: Option<(&Daemon, &str)>,
+    ) -> Result<Daemon, String> {
         let repo = self.dir.path().join(name);
-        let Some((by, role)) = join else { return Daemon::try_start(&repo, &plain) };
+        let Some((by, role)) = join else {
+            return Daemon::try_start(&repo, &plain);
+        };
         let token = by.json(&["cluster", "token", "create", "--role", role]);
         let address = by.address();
         let join = Some((address.as_str(), token["token"].as_str().unwrap(), role));
@@ -301,14 +459,25 @@ impl Mixed {
 }
 
 fn voters(count: usize) -> impl Fn(&Value) -> bool {
-    move |s| with_role(s, "master").iter().filter(|m| m["voter"] == true && m["state"] == "alive").count() == count
+    move |s| {
+        with_role(s, "master")
+            .iter()
+            .filter(|m| m["voter"] == true && m["state"] == "alive")
+            .count()
+            == count
+    }
 }
 
 /// Restarts leaders until a master of the `wanted` build leads.
 fn lead_by(mixed: &Mixed, masters: &mut [(&str, bool, Daemon)], wanted: bool) {
     for _ in 0..20 {
-        let status = masters[0].2.status_when("all vote and one leads", |s| s["leader"].is_string() && voters(3)(s));
-        let at = masters.iter().position(|(.., daemon)| status["leader"] == daemon.peer.as_str()).unwrap();
+        let status = masters[0].2.status_when("all vote and one leads", |s| {
+            s["leader"].is_string() && voters(3)(s)
+        });
+        let at = masters
+            .iter()
+            .position(|(.., daemon)| status["leader"] == daemon.peer.as_str())
+            .unwrap();
         let (name, old) = (masters[at].0, masters[at].1);
         if old == wanted {
             return;
@@ -317,7 +486,9 @@ fn lead_by(mixed: &Mixed, masters: &mut [(&str, bool, Daemon)], wanted: bool) {
         // A leader that restarts at once may stay the leader.
         let gone = status["leader"].clone();
         let other = &masters[(at + 1) % masters.len()].2;
-        other.status_when("another leads", |s| s["leader"].is_string() && s["leader"] != gone);
+        other.status_when("another leads", |s| {
+            s["leader"].is_string() && s["leader"] != gone
+        });
         masters[at].2 = mixed.start(name, old, None);
     }
     panic!("no master of the wanted build was ever elected");
@@ -342,20 +513,34 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     let mut masters = [("a", true, first), ("b", false, second), ("c", true, third)];
     for leader_is_old in [true, false, true] {
         lead_by(&mixed, &mut masters, leader_is_old);
-        for asked in masters.iter().map(|(.., daemon)| daemon).chain([&old_worker, &new_worker]) {
+        for asked in masters
+            .iter()
+            .map(|(.., daemon)| daemon)
+            .chain([&old_worker, &new_worker])
+        {
             work(asked);
         }
-        [&masters[1].2, &new_worker].into_iter().for_each(work_in_one_request);
+        [&masters[1].2, &new_worker]
+            .into_iter()
+            .for_each(work_in_one_request);
     }
     // The first release has level 0, and does not say so.
-    let old_level = masters[0].2.json(&["cluster", "status"])["feature_level"].as_u64().unwrap_or(0);
+    let old_level = masters[0].2.json(&["cluster", "status"])["feature_level"]
+        .as_u64()
+        .unwrap_or(0);
     assert!(old_level <= FEATURE_LEVEL.into());
-    assert_eq!(masters[1].2.json(&["cluster", "status"])["feature_level"], old_level);
+    assert_eq!(
+        masters[1].2.json(&["cluster", "status"])["feature_level"],
+        old_level
+    );
     // Masters of both builds store an identical state.
     for (.., daemon) in &mut masters {
         stop(daemon);
     }
-    let states: Vec<_> = masters.iter().map(|(name, ..)| state_of(&mixed.dir.path().join(name))).collect();
+    let states: Vec<_> = masters
+        .iter()
+        .map(|(name, ..)| state_of(&mixed.dir.path().join(name)))
+        .collect();
     assert_eq!(u64::from(states[0].0), old_level);
     assert!(states.windows(2).all(|two| two[0] == two[1]), "{states:?}");
     // A rolling upgrade; the feature level rises after the last master.
@@ -364,11 +549,17 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     }
     for at in [0, 2] {
         masters[at].2.status_when("all vote", |s| {
-            s["leader"].is_string() && voters(3)(s) && s["feature_level"].as_u64().unwrap_or(0) == old_level
+            s["leader"].is_string()
+                && voters(3)(s)
+                && s["feature_level"].as_u64().unwrap_or(0) == old_level
         });
         work(&masters[1].2);
         stop(&mut masters[at].2);
-        masters[at] = (masters[at].0, false, mixed.start(masters[at].0, false, None));
+        masters[at] = (
+            masters[at].0,
+            false,
+            mixed.start(masters[at].0, false, None),
+        );
     }
     for (.., daemon) in &masters {
         daemon.status_when("the feature level rises by itself", raised);
@@ -382,11 +573,20 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         return;
     }
     // Now the old build is rejected, as a new master and on an upgraded repo.
-    let said = mixed.try_start("late", true, Some((&masters[0].2, "master"))).err().expect("it was let in");
-    assert!(said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"), "{said}");
+    let said = mixed
+        .try_start("late", true, Some((&masters[0].2, "master")))
+        .err()
+        .expect("it was let in");
+    assert!(
+        said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"),
+        "{said}"
+    );
     stop(&mut masters[2].2);
     let said = mixed.try_start("c", true, None).err().expect("it started");
-    assert!(said.contains("use a newer ipfs-kit") || said.contains("upgrade it"), "{said}");
+    assert!(
+        said.contains("use a newer ipfs-kit") || said.contains("upgrade it"),
+        "{said}"
+    );
     masters[2].2 = mixed.start("c", false, None);
     masters[0].2.status_when("all vote again", voters(3));
     work(&masters[2].2);
@@ -399,15 +599,30 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
     master.json(&["cluster", "init"]);
     // Today's command line, after the binary was replaced.
     for command in [&["doctor"][..], &["task", "list"]] {
-        assert!(master.fails(command).contains("the daemon may be of an earlier build"));
+        assert!(
+            master
+                .fails(command)
+                .contains("the daemon may be of an earlier build")
+        );
     }
     // Both stay: a stopped worker would make the cluster unhealthy.
-    for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role)))) {
+    for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role))))
+    {
         // The default limit of one call is 10 s: the status must not wait for alerts that this master does not have.
-        assert_eq!(member.json(&["cluster", "status", "--timeout", "8s"])["healthy"], true);
-        for command in [&["task", "list"][..], &["cluster", "alerts"], &["cluster", "config", "show"]] {
+        assert_eq!(
+            member.json(&["cluster", "status", "--timeout", "8s"])["healthy"],
+            true
+        );
+        for command in [
+            &["task", "list"][..],
+            &["cluster", "alerts"],
+            &["cluster", "config", "show"],
+        ] {
             let said = member.fails(command);
-            assert!(said.contains(&format!("the member {} runs an earlier", master.peer)), "{said}");
+            assert!(
+                said.contains(&format!("the member {} runs an earlier", master.peer)),
+                "{said}"
+            );
             assert!(!said.contains("no leader"), "{said}");
         }
     }
@@ -425,7 +640,10 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
     let added = |n: u8| {
         let file = mixed.dir.path().join("file");
         std::fs::write(&file, [n]).unwrap();
-        master.json(&["add", "--cluster", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned()
+        master.json(&["add", "--cluster", file.to_str().unwrap()])["cid"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     };
     let cids: Vec<String> = (0..8).map(added).collect();
     let held_by = |holder: &Daemon| {
@@ -433,14 +651,18 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
             eventually("the only member that can has a copy", || {
                 let status = master.json(&["cluster", "pin", "status", cid]);
                 let mut copies = status["copies"].as_array()?.iter();
-                copies.any(|copy| copy["peer"] == holder.peer.as_str() && copy["state"] == "pinned").then_some(())
+                copies
+                    .any(|copy| copy["peer"] == holder.peer.as_str() && copy["state"] == "pinned")
+                    .then_some(())
             });
         }
     };
     held_by(&master);
     held_by(&mixed.start("new", false, Some((&master, "worker"))));
     let to_upgrade = format!("the worker {} runs an earlier", old[0].peer);
-    master.status_when("it names the workers to upgrade", |s| s["warnings"].to_string().contains(&to_upgrade));
+    master.status_when("it names the workers to upgrade", |s| {
+        s["warnings"].to_string().contains(&to_upgrade)
+    });
 }
 
 #[test]
@@ -449,22 +671,43 @@ fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
     let master = mixed.start("master", false, None);
     master.ok(&["cluster", "init"]);
     let worker = mixed.start("worker", true, Some((&master, "worker")));
-    let worker_is = |status: &Value, state: &str| with_role(status, "worker").iter().any(|one| one["state"] == state);
-    master.status_when("the level has risen", |status| status["feature_level"].as_u64() >= Some(6));
+    let worker_is = |status: &Value, state: &str| {
+        with_role(status, "worker")
+            .iter()
+            .any(|one| one["state"] == state)
+    };
+    master.status_when("the level has risen", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
 
     let close = ["cluster", "config", "set", "cluster.private", "true"];
     let doctor = || String::from_utf8(master.run(&["doctor"]).stdout).unwrap();
-    eventually("the worker's release is known", || doctor().contains("passes the topics on").then_some(()));
+    eventually("the worker's release is known", || {
+        doctor().contains("passes the topics on").then_some(())
+    });
     assert!(master.fails(&close).contains(&worker.peer));
 
     worker.kill();
     master.status_when("the worker is lost", |status| worker_is(status, "lost"));
-    assert!(String::from_utf8(master.run(&close).stderr).unwrap().contains("does not answer"));
+    assert!(
+        String::from_utf8(master.run(&close).stderr)
+            .unwrap()
+            .contains("does not answer")
+    );
 
     let _worker = mixed.start("worker", true, None);
     eventually("an alert opens", || {
-        master.json(&["cluster", "alerts"]).to_string().contains("privacy-gap").then_some(())
+        master
+            .json(&["cluster", "alerts"])
+            .to_string()
+            .contains("privacy-gap")
+            .then_some(())
     });
-    master.status_when("the worker has no session", |status| worker_is(status, "lost"));
-    assert_eq!(master.json(&["task", "submit", "noop", "--wait"])["worker"], master.peer.as_str());
+    master.status_when("the worker has no session", |status| {
+        worker_is(status, "lost")
+    });
+    assert_eq!(
+        master.json(&["task", "submit", "noop", "--wait"])["worker"],
+        master.peer.as_str()
+    );
 }

@@ -7,29 +7,60 @@ use crate::common::{Daemon, Start, eventually};
 #[test]
 fn later_arguments_are_fetched_while_the_first_is_awaited() {
     let folder = tempfile::tempdir().unwrap();
-    let [provider, reader] =
-        ["provider", "reader"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
+    let [provider, reader] = ["provider", "reader"]
+        .map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
     reader.ok(&["connect", &provider.address()]);
-    let commands: [&[&str]; 5] = [&["cat"], &["ls"], &["refs"], &["refs", "-r"], &["dag", "stat"]];
+    let commands: [&[&str]; 5] = [
+        &["cat"],
+        &["ls"],
+        &["refs"],
+        &["refs", "-r"],
+        &["dag", "stat"],
+    ];
     for (number, command) in commands.into_iter().enumerate() {
         // The CID of a folder with one file.
         let add = |name: &str, flags: &[&str]| {
             let path = folder.path().join(format!("{name}-{number}"));
             fs::create_dir_all(&path).unwrap();
             fs::write(path.join("file"), path.to_str().unwrap()).unwrap();
-            provider.json(&[&["add", "-r", path.to_str().unwrap()], flags].concat())["cid"].as_str().unwrap().to_owned()
+            provider.json(&[&["add", "-r", path.to_str().unwrap()], flags].concat())["cid"]
+                .as_str()
+                .unwrap()
+                .to_owned()
         };
         let (first, second) = (add("first", &["--only-hash"]), add("second", &[]));
-        let paths = [&first, &second].map(|cid| if command == ["cat"] { format!("{cid}/file") } else { cid.clone() });
+        let paths = [&first, &second].map(|cid| {
+            if command == ["cat"] {
+                format!("{cid}/file")
+            } else {
+                cid.clone()
+            }
+        });
         let arguments = [command, &[&paths[0], &paths[1]]].concat();
-        let (api, is_fetched) = (&reader.api, || reader.run(&["block", "stat", "--offline", &second]).status.success());
+        let (api, is_fetched) = (&reader.api, || {
+            reader
+                .run(&["block", "stat", "--offline", &second])
+                .status
+                .success()
+        });
         let read = std::thread::scope(|threads| {
-            let reading = threads.spawn(|| crate::common::binary().args(["--api-url", api]).args(&arguments).output());
-            eventually(&format!("{command:?} fetches its second argument"), || is_fetched().then_some(()));
+            let reading = threads.spawn(|| {
+                crate::common::binary()
+                    .args(["--api-url", api])
+                    .args(&arguments)
+                    .output()
+            });
+            eventually(&format!("{command:?} fetches its second argument"), || {
+                is_fetched().then_some(())
+            });
             add("first", &[]);
             reading.join().unwrap().unwrap()
         });
-        assert!(read.status.success(), "{command:?}: {}", String::from_utf8_lossy(&read.stderr));
+        assert!(
+            read.status.success(),
+            "{command:?}: {}",
+            String::from_utf8_lossy(&read.stderr)
+        );
         assert_eq!(read.stdout, provider.ok(&arguments), "{command:?}");
     }
 }

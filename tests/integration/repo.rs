@@ -6,12 +6,21 @@ use crate::common::{Daemon, Start, binary, eventually};
 use serde_json::{Value, json};
 
 fn offline(repo: &Path, args: &[&str]) -> Output {
-    binary().arg("--repo").arg(repo).args(args).output().unwrap()
+    binary()
+        .arg("--repo")
+        .arg(repo)
+        .args(args)
+        .output()
+        .unwrap()
 }
 
 fn text(repo: &Path, args: &[&str]) -> String {
     let output = offline(repo, args);
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{args:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -25,25 +34,50 @@ fn repo_stat_works_with_and_without_a_daemon() {
     let (repo, file) = (place.path().join("repo"), place.path().join("file"));
     text(&repo, &["init"]);
     let empty = json(&repo, &["repo", "stat"]);
-    assert_eq!((&empty["num_objects"], &empty["version"]), (&json!(0), &json!("fs-repo@2")));
+    assert_eq!(
+        (&empty["num_objects"], &empty["version"]),
+        (&json!(0), &json!("fs-repo@2"))
+    );
     std::fs::write(&file, vec![7; 600_000]).unwrap();
     text(&repo, &["add", file.to_str().unwrap()]);
     let full = json(&repo, &["repo", "stat"]);
     // Two chunks, because the first two are equal, and the root.
     assert_eq!(full["num_objects"], json!(3));
-    assert!(full["repo_size"].as_u64().unwrap() > 262_144 + 75_712, "{full}");
+    assert!(
+        full["repo_size"].as_u64().unwrap() > 262_144 + 75_712,
+        "{full}"
+    );
     let sizes = json(&repo, &["repo", "stat", "--size-only"]);
-    assert_eq!(sizes.as_object().unwrap().keys().collect::<Vec<_>>(), ["repo_size", "storage_max"]);
+    assert_eq!(
+        sizes.as_object().unwrap().keys().collect::<Vec<_>>(),
+        ["repo_size", "storage_max"]
+    );
     let lines = text(&repo, &["repo", "stat"]);
     assert!(lines.starts_with("NumObjects: 3\nRepoSize:   "), "{lines}");
     assert!(text(&repo, &["repo", "stat", "-s", "-H"]).contains("iB\n"));
-    assert_eq!(text(&repo, &["repo", "version"]), "ipfs repo version fs-repo@2\n");
+    assert_eq!(
+        text(&repo, &["repo", "version"]),
+        "ipfs repo version fs-repo@2\n"
+    );
     assert_eq!(text(&repo, &["repo", "version", "-q"]), "fs-repo@2\n");
     assert_eq!(json(&repo, &["repo", "version"]), json!({"version": "2"}));
-    assert_eq!(json(&repo, &["repo", "migrate"]), json!({"from": 2, "to": 2, "steps": []}));
-    assert!(!offline(&repo, &["repo", "migrate", "--to", "3"]).status.success());
+    assert_eq!(
+        json(&repo, &["repo", "migrate"]),
+        json!({"from": 2, "to": 2, "steps": []})
+    );
+    assert!(
+        !offline(&repo, &["repo", "migrate", "--to", "3"])
+            .status
+            .success()
+    );
 
-    let daemon = Daemon::start(&repo, &Start { namespace: "repo", ..Start::default() });
+    let daemon = Daemon::start(
+        &repo,
+        &Start {
+            namespace: "repo",
+            ..Start::default()
+        },
+    );
     let served = daemon.json(&["repo", "stat"]);
     assert_eq!(served["num_objects"], full["num_objects"]);
     assert_eq!(served["repo_path"], json!(repo.to_str().unwrap()));
@@ -57,14 +91,35 @@ fn repo_gc_removes_unpinned_blocks() {
         std::fs::write(&at, name.repeat(bytes / name.len())).unwrap();
         at.to_str().unwrap().to_owned()
     };
-    let daemon = Daemon::start(&place.path().join("repo"), &Start { namespace: "repo", ..Start::default() });
-    let pinned = daemon.json(&["add", &file("pinned", 400_000)])["cid"].as_str().unwrap().to_owned();
-    let seen = daemon.json(&["add", "--no-pin", &file("seen", 4000)])["cid"].as_str().unwrap().to_owned();
-    daemon.ok(&["files", "cp", "--flush=false", &format!("/ipfs/{seen}"), "/seen"]);
+    let daemon = Daemon::start(
+        &place.path().join("repo"),
+        &Start {
+            namespace: "repo",
+            ..Start::default()
+        },
+    );
+    let pinned = daemon.json(&["add", &file("pinned", 400_000)])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let seen = daemon.json(&["add", "--no-pin", &file("seen", 4000)])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    daemon.ok(&[
+        "files",
+        "cp",
+        "--flush=false",
+        &format!("/ipfs/{seen}"),
+        "/seen",
+    ]);
     let garbage = daemon.json(&["add", "--no-pin", "--cid-version=1", &file("garbage", 70)]);
     let garbage = garbage["cid"].as_str().unwrap();
     // The former root of the files tree, an empty directory, is not stored.
-    assert_eq!(daemon.json(&["repo", "gc"]), json!({"removed": [{"cid": garbage}]}));
+    assert_eq!(
+        daemon.json(&["repo", "gc"]),
+        json!({"removed": [{"cid": garbage}]})
+    );
     assert_eq!(daemon.json(&["repo", "gc"]), json!({"removed": []}));
     let read = daemon.ok(&["cat", &pinned]);
     assert_eq!(read, std::fs::read(file("pinned", 400_000)).unwrap());
@@ -73,7 +128,13 @@ fn repo_gc_removes_unpinned_blocks() {
     let text = String::from_utf8(daemon.ok(&["repo", "gc", "--quiet"])).unwrap();
     // The file's two chunks and root, what was in the files tree, a root of that, and the empty root: it is known
     // without being stored.
-    assert_eq!(text.lines().filter(|line| line.starts_with("bafkrei")).count(), 6, "{text}");
+    assert_eq!(
+        text.lines()
+            .filter(|line| line.starts_with("bafkrei"))
+            .count(),
+        6,
+        "{text}"
+    );
     daemon.json(&["add", "--no-pin", &file("garbage", 70)]);
     assert!(daemon.ok(&["repo", "gc", "--silent"]).is_empty());
     assert_eq!(daemon.json(&["repo", "stat"])["num_objects"], json!(0));
@@ -87,19 +148,33 @@ fn repo_gc_removes_unpinned_blocks() {
     }]);
     let root = root["cid"].as_str().unwrap().to_owned();
     let inner = daemon.json(&["resolve", &format!("{root}/inner")]);
-    let inner = inner["path"].as_str().unwrap().trim_start_matches("/ipfs/").to_owned();
+    let inner = inner["path"]
+        .as_str()
+        .unwrap()
+        .trim_start_matches("/ipfs/")
+        .to_owned();
     daemon.json(&["add", "--no-pin", &file("garbage", 70)]);
     let repo = daemon.stop();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let repo = ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
-        repo.blocks().remove(vec![inner.parse().unwrap()]).await.unwrap();
+        let repo =
+            ipfs_kit::store::Repo::open(&repo, ipfs_kit::store::StoreOptions::default()).unwrap();
+        repo.blocks()
+            .remove(vec![inner.parse().unwrap()])
+            .await
+            .unwrap();
         repo.close().await;
     });
     let output = offline(&repo, &["repo", "gc", "--stream-errors"]);
     let error = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && output.stdout.is_empty() && error.contains(&inner), "{error}");
-    assert!(error.contains("encountered errors during gc run"), "{error}");
+    assert!(
+        !output.status.success() && output.stdout.is_empty() && error.contains(&inner),
+        "{error}"
+    );
+    assert!(
+        error.contains("encountered errors during gc run"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -111,14 +186,20 @@ fn the_storage_limit_holds_and_gc_frees_space() {
         let mut state = bytes as u64 | 1;
         let mut noise = Vec::with_capacity(bytes);
         while noise.len() < bytes {
-            state = state.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+            state = state
+                .wrapping_mul(6364136223846793005)
+                .wrapping_add(1442695040888963407);
             noise.extend_from_slice(&state.to_le_bytes());
         }
         std::fs::write(&at, noise).unwrap();
         at.to_str().unwrap().to_owned()
     };
     let settings = place.path().join("config.yaml");
-    std::fs::write(&settings, "storage: {max: 4MB, segment_size: 4MiB, gc_watermark: 50}\n").unwrap();
+    std::fs::write(
+        &settings,
+        "storage: {max: 4MB, segment_size: 4MiB, gc_watermark: 50}\n",
+    )
+    .unwrap();
     let repo = place.path().join("repo");
     let config = settings.to_str().unwrap().to_owned();
     let limited = |args: &[&str]| offline(&repo, &[&["--config", &config], args].concat());
@@ -126,7 +207,8 @@ fn the_storage_limit_holds_and_gc_frees_space() {
     let first = limited(&["add", "--format", "json", &file("first", 3_000_000)]);
     let first: Value = serde_json::from_slice(&first.stdout).unwrap();
     let first = first["cid"].as_str().unwrap();
-    let stat: Value = serde_json::from_slice(&limited(&["repo", "stat", "--format", "json"]).stdout).unwrap();
+    let stat: Value =
+        serde_json::from_slice(&limited(&["repo", "stat", "--format", "json"]).stdout).unwrap();
     assert_eq!(stat["storage_max"], json!(4_000_000));
     // Writes over the limit fail with advice; reading, removing, pins and the files tree still work.
     let refused = limited(&["add", &file("second", 1_500_000)]);
@@ -135,19 +217,43 @@ fn the_storage_limit_holds_and_gc_frees_space() {
     for word in ["4000000 bytes", "repo gc", "unpin", "storage.max"] {
         assert!(text.contains(word), "{text}");
     }
-    assert_eq!(limited(&["cat", first]).stdout, std::fs::read(file("first", 3_000_000)).unwrap());
-    assert!(limited(&["files", "cp", &format!("/ipfs/{first}"), "/first"]).status.success());
+    assert_eq!(
+        limited(&["cat", first]).stdout,
+        std::fs::read(file("first", 3_000_000)).unwrap()
+    );
+    assert!(
+        limited(&["files", "cp", &format!("/ipfs/{first}"), "/first"])
+            .status
+            .success()
+    );
     assert!(limited(&["files", "rm", "/first"]).status.success());
     assert!(limited(&["unpin", first]).status.success());
     assert!(limited(&["repo", "gc", "--silent"]).status.success());
-    assert!(limited(&["add", &file("second", 1_500_000)]).status.success());
+    assert!(
+        limited(&["add", &file("second", 1_500_000)])
+            .status
+            .success()
+    );
 
     // A daemon with automatic garbage collection frees space when a put would exceed the watermark.
     let extra = vec!["--config", config.as_str(), "--enable-gc"];
-    let daemon = Daemon::start(&repo, &Start { namespace: "repo", extra, ..Start::default() });
+    let daemon = Daemon::start(
+        &repo,
+        &Start {
+            namespace: "repo",
+            extra,
+            ..Start::default()
+        },
+    );
     for number in 0..6 {
         let at = file("more", 1_000_000 + number);
-        eventually("there is space", || daemon.run(&["add", "--no-pin", &at]).status.success().then_some(()));
+        eventually("there is space", || {
+            daemon
+                .run(&["add", "--no-pin", &at])
+                .status
+                .success()
+                .then_some(())
+        });
     }
 }
 
@@ -169,7 +275,10 @@ fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
     let mut bytes = std::fs::read(file).unwrap();
     let from = match after.is_empty() {
         true => 0,
-        false => bytes.windows(after.len()).position(|w| w == after).unwrap_or_else(|| panic!("{}", file.display())),
+        false => bytes
+            .windows(after.len())
+            .position(|w| w == after)
+            .unwrap_or_else(|| panic!("{}", file.display())),
     };
     bytes[from + at] ^= 1 << bit;
     std::fs::write(file, bytes).unwrap();
@@ -180,9 +289,18 @@ fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
 fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
     let place = tempfile::tempdir().unwrap();
     let (repo, file) = (place.path().join("repo"), place.path().join("file"));
-    let daemon = Daemon::start(&repo, &Start { namespace: "repo", ..Start::default() });
+    let daemon = Daemon::start(
+        &repo,
+        &Start {
+            namespace: "repo",
+            ..Start::default()
+        },
+    );
     std::fs::write(&file, "a".repeat(300_000)).unwrap();
-    let pinned = daemon.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let pinned = daemon.json(&["add", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let pinned: ipfs_kit::Cid = pinned.parse().unwrap();
     daemon.ok(&["files", "mkdir", "/folder"]);
     daemon.ok(&["cluster", "init"]);
@@ -204,9 +322,23 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
         ("blocks/00000001.idx", 40, 0, b"", "00000001.idx", true),
         ("repo.redb", 5, 0, &cid, "repo.redb", false),
         ("cluster.redb", 3, 0, b"members", "cluster.redb", false),
-        ("raft/cluster/0000000001.wal", 60, 0, b"", "0000000001.wal", false),
+        (
+            "raft/cluster/0000000001.wal",
+            60,
+            0,
+            b"",
+            "0000000001.wal",
+            false,
+        ),
         ("raft/identity", 2, 0, b"", "raft/identity", false),
-        ("keys/nrqxa5dpoa.key", 20, 0, b"", "keys/nrqxa5dpoa.key", false),
+        (
+            "keys/nrqxa5dpoa.key",
+            20,
+            0,
+            b"",
+            "keys/nrqxa5dpoa.key",
+            false,
+        ),
         ("cluster/member.cbor", 90, 0, b"", "member.cbor", false),
         ("cluster/key", 10, 0, b"", "key", false),
         ("identity.key", 20, 0, b"", "identity.key", false),
@@ -218,27 +350,47 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
         copy(&repo, &damaged);
         flip(&damaged.join(name), *at, *bit, after);
         let first = offline(&damaged, &["repo", "verify", "--format", "json"]);
-        let told = String::from_utf8_lossy(&first.stdout).into_owned() + &String::from_utf8_lossy(&first.stderr);
+        let told = String::from_utf8_lossy(&first.stdout).into_owned()
+            + &String::from_utf8_lossy(&first.stderr);
         assert!(told.contains(named), "{name}: {told}");
         assert_eq!(first.status.success(), *rebuilt, "{name}: {told}");
         let second = offline(&damaged, &["repo", "verify", "--format", "json"]);
-        assert_eq!(second.status.success(), *rebuilt, "{name}: {}", String::from_utf8_lossy(&second.stderr));
+        assert_eq!(
+            second.status.success(),
+            *rebuilt,
+            "{name}: {}",
+            String::from_utf8_lossy(&second.stderr)
+        );
     }
     // An invalid snapshot.
     std::fs::create_dir_all(repo.join("raft/snapshots")).unwrap();
-    std::fs::write(repo.join("raft/snapshots/current.snapshot"), "IPKSNAP1 and no more").unwrap();
+    std::fs::write(
+        repo.join("raft/snapshots/current.snapshot"),
+        "IPKSNAP1 and no more",
+    )
+    .unwrap();
     let found = offline(&repo, &["repo", "verify", "--format", "json"]);
     let found: Value = serde_json::from_slice(&found.stdout).unwrap();
-    assert_eq!(found["damaged"][0]["file"], "raft/snapshots/current.snapshot");
+    assert_eq!(
+        found["damaged"][0]["file"],
+        "raft/snapshots/current.snapshot"
+    );
     std::fs::remove_file(repo.join("raft/snapshots/current.snapshot")).unwrap();
 
     // After `--drop` the repo is valid, but the pinned DAG is incomplete.
     flip(&repo.join(segment), 100_000, 3, b"IKB1");
     let found = offline(&repo, &["repo", "verify", "--drop", "--format", "json"]);
-    assert!(found.status.success(), "{}", String::from_utf8_lossy(&found.stderr));
+    assert!(
+        found.status.success(),
+        "{}",
+        String::from_utf8_lossy(&found.stderr)
+    );
     let found: Value = serde_json::from_slice(&found.stdout).unwrap();
     assert_eq!(found["damaged"].as_array().unwrap().len(), 1, "{found}");
-    assert_eq!((&found["damaged"][0]["file"], &found["damaged"][0]["mended"]), (&json!(segment), &json!(true)));
+    assert_eq!(
+        (&found["damaged"][0]["file"], &found["damaged"][0]["mended"]),
+        (&json!(segment), &json!(true))
+    );
     assert_eq!(json(&repo, &["repo", "verify"]), json!({"damaged": []}));
     assert!(!offline(&repo, &["pin", "verify"]).status.success());
 }
@@ -247,33 +399,61 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
 fn repo_verify_fetches_damaged_blocks_from_peers() {
     let place = tempfile::tempdir().unwrap();
     let (one, two) = (place.path().join("one"), place.path().join("two"));
-    let start = Start { namespace: "heal", ..Start::default() };
+    let start = Start {
+        namespace: "heal",
+        ..Start::default()
+    };
     let (one, two) = (Daemon::start(&one, &start), Daemon::start(&two, &start));
     one.ok(&["connect", &two.address()]);
     let file = place.path().join("file");
     std::fs::write(&file, "a".repeat(200_000)).unwrap();
-    let cid = one.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let cid = one.json(&["add", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     two.ok(&["pin", &cid]);
     flip(&two.repo.join("blocks/00000001.seg"), 100_000, 3, b"IKB1");
     let healed = two.json(&["repo", "verify", "--heal"]);
     let found = &healed["damaged"][0];
-    assert_eq!((&found["cid"], &found["mended"]), (&json!(cid), &json!(true)), "{healed}");
-    assert!(found["reason"].as_str().unwrap().ends_with("removed, healed"), "{healed}");
+    assert_eq!(
+        (&found["cid"], &found["mended"]),
+        (&json!(cid), &json!(true)),
+        "{healed}"
+    );
+    assert!(
+        found["reason"]
+            .as_str()
+            .unwrap()
+            .ends_with("removed, healed"),
+        "{healed}"
+    );
     drop(one);
     assert_eq!(two.json(&["repo", "verify"]), json!({"damaged": []}));
-    assert_eq!(two.ok(&["cat", &cid, "--offline"]), std::fs::read(&file).unwrap());
+    assert_eq!(
+        two.ok(&["cat", &cid, "--offline"]),
+        std::fs::read(&file).unwrap()
+    );
 }
 
 #[test]
 fn a_journal_modified_under_a_daemon_is_reported() {
     let place = tempfile::tempdir().unwrap();
     let (repo, file) = (place.path().join("repo"), place.path().join("file"));
-    let daemon = Daemon::start(&repo, &Start { namespace: "repo", ..Start::default() });
+    let daemon = Daemon::start(
+        &repo,
+        &Start {
+            namespace: "repo",
+            ..Start::default()
+        },
+    );
     let pins: Vec<String> = ["one", "two", "three"]
         .iter()
         .map(|text| {
             std::fs::write(&file, text).unwrap();
-            daemon.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned()
+            daemon.json(&["add", file.to_str().unwrap()])["cid"]
+                .as_str()
+                .unwrap()
+                .to_owned()
         })
         .collect();
     assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
@@ -293,27 +473,46 @@ fn a_journal_modified_under_a_daemon_is_reported() {
 #[test]
 fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed() {
     let place = tempfile::tempdir().unwrap();
-    let start = Start { namespace: "tree-damage", ..Start::default() };
+    let start = Start {
+        namespace: "tree-damage",
+        ..Start::default()
+    };
     let [own, other] = ["own", "other"].map(|name| Daemon::start(&place.path().join(name), &start));
     let file = place.path().join("file");
     std::fs::write(&file, "precious bytes").unwrap();
     let mut cid = String::new();
     for node in [&own, &other] {
-        cid = node.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+        cid = node.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"]
+            .as_str()
+            .unwrap()
+            .to_owned();
         node.ok(&["files", "mkdir", "/d"]);
         node.ok(&["files", "cp", &format!("/ipfs/{cid}"), "/d/precious-name"]);
     }
     let segment = own.repo.join("blocks/00000001.seg");
-    let at = std::fs::read(&segment).unwrap().windows(13).position(|some| some == b"precious-name").unwrap();
-    let opened = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+    let at = std::fs::read(&segment)
+        .unwrap()
+        .windows(13)
+        .position(|some| some == b"precious-name")
+        .unwrap();
+    let opened = std::fs::OpenOptions::new()
+        .write(true)
+        .open(&segment)
+        .unwrap();
     std::os::unix::fs::FileExt::write_all_at(&opened, b"P", at as u64).unwrap();
 
-    for verify in [&["repo", "verify"][..], &["repo", "verify", "--heal", "--heal-timeout", "1s"]] {
+    for verify in [
+        &["repo", "verify"][..],
+        &["repo", "verify", "--heal", "--heal-timeout", "1s"],
+    ] {
         assert!(!own.run(verify).status.success());
         assert!(own.fails(&["repo", "gc"]).contains("repo verify --heal"));
     }
     own.ok(&["connect", &other.address()]);
-    assert_eq!(own.json(&["repo", "verify", "--heal"])["damaged"][0]["mended"], true);
+    assert_eq!(
+        own.json(&["repo", "verify", "--heal"])["damaged"][0]["mended"],
+        true
+    );
     drop(other);
     own.ok(&["repo", "gc"]);
     assert_eq!(own.ok(&["cat", "--offline", &cid]), b"precious bytes");
@@ -322,16 +521,33 @@ fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed
 #[test]
 fn damage_is_reported_until_its_block_is_stored_again_or_dropped() {
     let place = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(&place.path().join("repo"), &Start { namespace: "reported", ..Start::default() });
+    let daemon = Daemon::start(
+        &place.path().join("repo"),
+        &Start {
+            namespace: "reported",
+            ..Start::default()
+        },
+    );
     let file = place.path().join("file");
     let add = || daemon.ok(&["add", "--pin=false", file.to_str().unwrap()]);
     let damage = |text: &str| {
         std::fs::write(&file, text).unwrap();
         add();
-        let segments = std::fs::read_dir(daemon.repo.join("blocks")).unwrap().map(|file| file.unwrap().path());
-        let segment = segments.filter(|file| file.extension().is_some_and(|ending| ending == "seg")).max().unwrap();
-        let at = std::fs::read(&segment).unwrap().windows(text.len()).position(|some| some == text.as_bytes());
-        let opened = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+        let segments = std::fs::read_dir(daemon.repo.join("blocks"))
+            .unwrap()
+            .map(|file| file.unwrap().path());
+        let segment = segments
+            .filter(|file| file.extension().is_some_and(|ending| ending == "seg"))
+            .max()
+            .unwrap();
+        let at = std::fs::read(&segment)
+            .unwrap()
+            .windows(text.len())
+            .position(|some| some == text.as_bytes());
+        let opened = std::fs::OpenOptions::new()
+            .write(true)
+            .open(&segment)
+            .unwrap();
         std::os::unix::fs::FileExt::write_all_at(&opened, b"X", at.unwrap() as u64).unwrap();
         daemon.fails(&["repo", "verify"]);
         daemon.fails(&["repo", "verify"]);

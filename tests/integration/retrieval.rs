@@ -14,8 +14,12 @@ use crate::common::{Daemon, Start, eventually};
 const RECORD: &str = "application/vnd.ipfs.ipns-record";
 
 fn start(folder: &Path, name: &str, env: &[(&str, &str)]) -> Daemon {
-    let start =
-        Start { namespace: name, extra: vec!["--gateway", "127.0.0.1:0"], env: env.to_vec(), ..Start::default() };
+    let start = Start {
+        namespace: name,
+        extra: vec!["--gateway", "127.0.0.1:0"],
+        env: env.to_vec(),
+        ..Start::default()
+    };
     Daemon::start(&folder.join(name), &start)
 }
 
@@ -23,19 +27,35 @@ fn start(folder: &Path, name: &str, env: &[(&str, &str)]) -> Daemon {
 fn server(folder: &Path) -> (Daemon, String, String) {
     let (daemon, file) = (start(folder, "server", &[]), folder.join("file"));
     fs::write(&file, content()).unwrap();
-    let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let url = fs::read_to_string(daemon.repo.join("gateway")).unwrap();
     (daemon, url, cid)
 }
 
 /// Sends a request with one header to a gateway; returns the status, the head and the body.
-fn http(url: &str, request: &str, (name, value): (&str, &str), body: &[u8]) -> (u16, String, Vec<u8>) {
+fn http(
+    url: &str,
+    request: &str,
+    (name, value): (&str, &str),
+    body: &[u8],
+) -> (u16, String, Vec<u8>) {
     let (host, length) = (url.trim_start_matches("http://"), body.len());
-    let head = format!("{request} HTTP/1.0\r\nHost: {host}\r\n{name}: {value}\r\nContent-Length: {length}\r\n\r\n");
+    let head = format!(
+        "{request} HTTP/1.0\r\nHost: {host}\r\n{name}: {value}\r\nContent-Length: {length}\r\n\r\n"
+    );
     let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), Vec::new());
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     stream.read_to_end(&mut answer).unwrap();
-    let body = answer.split_off(answer.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4);
+    let body = answer.split_off(
+        answer
+            .windows(4)
+            .position(|four| four == b"\r\n\r\n")
+            .unwrap()
+            + 4,
+    );
     let head = String::from_utf8(answer).unwrap();
     (head[9..12].parse().unwrap(), head, body)
 }
@@ -56,29 +76,74 @@ fn a_gateway_delivers_and_doctor_names_the_dead_one() {
     let dead = format!("http://{}", hanging_up.local_addr().unwrap());
     std::thread::spawn(move || hanging_up.incoming().for_each(drop));
     let good = url.replace("127.0.0.1", "localhost");
-    let client = start(folder.path(), "client", &[("IPFS_KIT_RETRIEVAL_GATEWAYS", &format!("{dead},{good}/ipfs/"))]);
+    let client = start(
+        folder.path(),
+        "client",
+        &[(
+            "IPFS_KIT_RETRIEVAL_GATEWAYS",
+            &format!("{dead},{good}/ipfs/"),
+        )],
+    );
     client.ok(&["pin", "add", &cid]);
     assert!(client.ok(&["cat", "--offline", &cid]) == content());
     let found = text(&client, &["doctor"]);
-    assert!(found.contains(&format!("{dead} fails")) && found.contains(&format!("{good} answers")), "{found}");
-    assert!(!found.contains("The router"), "the profile local has none: {found}");
-    assert!(text(&client, &["peers", "--scores"]).lines().next().unwrap().contains(&good));
+    assert!(
+        found.contains(&format!("{dead} fails")) && found.contains(&format!("{good} answers")),
+        "{found}"
+    );
+    assert!(
+        !found.contains("The router"),
+        "the profile local has none: {found}"
+    );
+    assert!(
+        text(&client, &["peers", "--scores"])
+            .lines()
+            .next()
+            .unwrap()
+            .contains(&good)
+    );
 }
 
 #[test]
 fn a_daemon_is_the_router_of_another() {
     let folder = tempfile::tempdir().unwrap();
     let (router, url, cid) = server(folder.path());
-    let client = start(folder.path(), "client", &[("IPFS_KIT_RETRIEVAL_ROUTERS", &url)]);
-    let get = |path: &str, accept| http(&url, &format!("GET /routing/v1/{path}"), ("Accept", accept), b"");
+    let client = start(
+        folder.path(),
+        "client",
+        &[("IPFS_KIT_RETRIEVAL_ROUTERS", &url)],
+    );
+    let get = |path: &str, accept| {
+        http(
+            &url,
+            &format!("GET /routing/v1/{path}"),
+            ("Accept", accept),
+            b"",
+        )
+    };
     let list = |path: &str| serde_json::from_slice::<Value>(&get(path, "*/*").2).unwrap();
     let providers = format!("providers/{cid}");
-    eventually("the record", || (list(&providers)["Providers"][0]["ID"] == router.peer.as_str()).then_some(()));
-    assert_eq!(list(&format!("{providers}?filter-addrs=!tcp")), json!({"Providers": []}));
-    assert_eq!(list(&format!("peers/{}", client.peer)), json!({"Peers": []}));
+    eventually("the record", || {
+        (list(&providers)["Providers"][0]["ID"] == router.peer.as_str()).then_some(())
+    });
+    assert_eq!(
+        list(&format!("{providers}?filter-addrs=!tcp")),
+        json!({"Providers": []})
+    );
+    assert_eq!(
+        list(&format!("peers/{}", client.peer)),
+        json!({"Peers": []})
+    );
     let (_, head, lines) = get(&providers, "application/x-ndjson");
-    assert!(head.contains("x-ndjson") && head.contains("allow-origin: *") && lines.ends_with(b"}\n"), "{head}");
-    let refused = [get("providers/x", "*/*"), get("other", "*/*"), get(&providers, "text/csv")];
+    assert!(
+        head.contains("x-ndjson") && head.contains("allow-origin: *") && lines.ends_with(b"}\n"),
+        "{head}"
+    );
+    let refused = [
+        get("providers/x", "*/*"),
+        get("other", "*/*"),
+        get(&providers, "text/csv"),
+    ];
     assert_eq!(refused.map(|(status, ..)| status), [422, 400, 406]);
 
     let name = format!("ipns/{}", client.peer);
@@ -89,9 +154,21 @@ fn a_daemon_is_the_router_of_another() {
         assert!(text(reader, &["name", "resolve", &publisher.peer]).contains(&cid));
     }
     let (_, _, record) = get(&name, RECORD);
-    let put = |peer, kind| http(&url, &format!("PUT /routing/v1/ipns/{peer}"), ("Content-Type", kind), &record).0;
+    let put = |peer, kind| {
+        http(
+            &url,
+            &format!("PUT /routing/v1/ipns/{peer}"),
+            ("Content-Type", kind),
+            &record,
+        )
+        .0
+    };
     assert_eq!(
-        [put(&client.peer, RECORD), put(&router.peer, RECORD), put(&client.peer, "text/plain")],
+        [
+            put(&client.peer, RECORD),
+            put(&router.peer, RECORD),
+            put(&client.peer, "text/plain")
+        ],
         [200, 400, 406]
     );
 }
@@ -112,6 +189,11 @@ fn a_deny_list_applies_while_the_daemon_runs_and_a_damaged_one_prevents_its_star
     assert!(daemon.fails(&["cat", &cid]).contains("is blocked"));
 
     fs::write(&file, "version: 2\n---\n").unwrap();
-    let error = Daemon::try_start(&daemon.stop(), &Start::default()).err().unwrap();
-    assert!(error.contains("own.deny") && error.contains("only 1 is supported"), "{error}");
+    let error = Daemon::try_start(&daemon.stop(), &Start::default())
+        .err()
+        .unwrap();
+    assert!(
+        error.contains("own.deny") && error.contains("only 1 is supported"),
+        "{error}"
+    );
 }

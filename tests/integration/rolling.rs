@@ -18,7 +18,10 @@ const TASKS_BETWEEN: usize = 20;
 
 /// Runs one task after another; returns the longest time that one took.
 async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> Duration {
-    let (client, order) = (Client::connect(&api).unwrap(), json!({"kind": "noop", "direct": true, "wait_ms": 20_000}));
+    let (client, order) = (
+        Client::connect(&api).unwrap(),
+        json!({"kind": "noop", "direct": true, "wait_ms": 20_000}),
+    );
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let begun = time::now();
@@ -35,28 +38,54 @@ async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> D
 fn a_rolling_restart_fails_no_request() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 2);
-    let (done, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-    let clients = [(); 4].map(|()| runtime.spawn(client(cluster.leecher.api.clone(), done.clone(), stop.clone())));
+    let (done, stop) = (
+        Arc::new(AtomicUsize::new(0)),
+        Arc::new(AtomicBool::new(false)),
+    );
+    let clients = [(); 4].map(|()| {
+        runtime.spawn(client(
+            cluster.leecher.api.clone(),
+            done.clone(),
+            stop.clone(),
+        ))
+    });
     let work_goes_on = || {
         let before = done.load(Ordering::Relaxed);
-        eventually("tasks end", || (done.load(Ordering::Relaxed) >= before + TASKS_BETWEEN).then_some(()));
+        eventually("tasks end", || {
+            (done.load(Ordering::Relaxed) >= before + TASKS_BETWEEN).then_some(())
+        });
     };
     let leader = cluster.leecher.json(&["cluster", "status"])["leader"].clone();
-    let mut members: Vec<_> = cluster.workers.iter_mut().chain(&mut cluster.masters).collect();
+    let mut members: Vec<_> = cluster
+        .workers
+        .iter_mut()
+        .chain(&mut cluster.masters)
+        .collect();
     members.sort_by_key(|member| leader == member.peer.as_str());
     for member in members {
         work_goes_on();
         member.signal(Signal::TERM);
         assert!(member.child.wait().unwrap().success());
         work_goes_on();
-        let start = Start { namespace: &cluster.namespace, swarm: &member.swarm[0], ..Start::default() };
+        let start = Start {
+            namespace: &cluster.namespace,
+            swarm: &member.swarm[0],
+            ..Start::default()
+        };
         *member = Daemon::start(&member.repo, &start);
         member.status_when("all are alive", |status| {
-            status["members"].as_array().unwrap().iter().all(|member| member["state"] == "alive")
+            status["members"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|member| member["state"] == "alive")
         });
     }
     work_goes_on();
     stop.store(true, Ordering::Relaxed);
     let longest = clients.map(|client| runtime.block_on(client).unwrap());
-    println!("{} tasks ended; the slowest of each client after {longest:?}", done.load(Ordering::Relaxed));
+    println!(
+        "{} tasks ended; the slowest of each client after {longest:?}",
+        done.load(Ordering::Relaxed)
+    );
 }

@@ -29,13 +29,27 @@ pub struct Server {
 impl Server {
     pub fn start() -> Server {
         let (runtime, objects) = (tokio::runtime::Runtime::new().unwrap(), Objects::default());
-        let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+        let listener = runtime
+            .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+            .unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
+        let routes = Router::new()
+            .route("/bucket", get(list))
+            .route("/bucket/{*key}", any(object));
         runtime.spawn(
-            axum::serve(listener, routes.layer(DefaultBodyLimit::disable()).with_state(objects.clone())).into_future(),
+            axum::serve(
+                listener,
+                routes
+                    .layer(DefaultBodyLimit::disable())
+                    .with_state(objects.clone()),
+            )
+            .into_future(),
         );
-        Server { url, objects, _runtime: runtime }
+        Server {
+            url,
+            objects,
+            _runtime: runtime,
+        }
     }
 
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
@@ -43,11 +57,16 @@ impl Server {
     }
 }
 
-async fn list(State(objects): State<Objects>, Query(query): Query<BTreeMap<String, String>>) -> String {
+async fn list(
+    State(objects): State<Objects>,
+    Query(query): Query<BTreeMap<String, String>>,
+) -> String {
     let prefix = query.get("prefix").map_or("", String::as_str);
     let entry = |(key, data): (&String, &Bytes)| {
         Some(match key.strip_prefix(prefix)?.split_once('/') {
-            Some((folder, _)) => format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>"),
+            Some((folder, _)) => {
+                format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
+            }
             None => format!(
                 "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>",
                 data.len()
@@ -55,7 +74,10 @@ async fn list(State(objects): State<Objects>, Query(query): Query<BTreeMap<Strin
         })
     };
     let entries: BTreeSet<String> = objects.lock().unwrap().iter().filter_map(entry).collect();
-    format!("<ListBucketResult>{}</ListBucketResult>", String::from_iter(entries))
+    format!(
+        "<ListBucketResult>{}</ListBucketResult>",
+        String::from_iter(entries)
+    )
 }
 
 async fn object(
@@ -72,15 +94,24 @@ async fn object(
         (&Method::DELETE, _) => objects.remove(&key).map(|_| Bytes::new()),
         (_, source) => objects.get(source.unwrap_or(&key)).cloned(),
     };
-    let Some(data) = data else { return StatusCode::NOT_FOUND.into_response() };
+    let Some(data) = data else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
     if method == Method::PUT {
         objects.insert(key, data);
         return ([("etag", "\"1\"")], "<CopyObjectResult/>").into_response();
     }
-    let Some((first, last)) = header("range", "bytes=").and_then(|range| range.split_once('-')) else {
+    let Some((first, last)) = header("range", "bytes=").and_then(|range| range.split_once('-'))
+    else {
         return data.into_response();
     };
-    let (first, last) = (first.parse::<usize>().unwrap(), last.parse::<usize>().unwrap().min(data.len() - 1));
-    let range = [("content-range", format!("bytes {first}-{last}/{}", data.len()))];
+    let (first, last) = (
+        first.parse::<usize>().unwrap(),
+        last.parse::<usize>().unwrap().min(data.len() - 1),
+    );
+    let range = [(
+        "content-range",
+        format!("bytes {first}-{last}/{}", data.len()),
+    )];
     (StatusCode::PARTIAL_CONTENT, range, data.slice(first..=last)).into_response()
 }

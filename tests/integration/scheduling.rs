@@ -31,15 +31,25 @@ struct Workers {
 
 impl Workers {
     fn join(master: &Daemon, count: usize, options: Options) -> Self {
-        let workers = Workers { runtime: Runtime::new().unwrap(), fleet: Fleet::new(options) };
+        let workers = Workers {
+            runtime: Runtime::new().unwrap(),
+            fleet: Fleet::new(options),
+        };
         workers.grow(master, count);
         workers
     }
 
     fn grow(&self, master: &Daemon, count: usize) {
         let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
-        self.runtime.block_on(self.fleet.grow(&master.address(), token["token"].as_str().unwrap(), count)).unwrap();
-        within(LONG_WAIT, "all sessions", || (self.fleet.counts().open == count).then_some(()));
+        self.runtime
+            .block_on(
+                self.fleet
+                    .grow(&master.address(), token["token"].as_str().unwrap(), count),
+            )
+            .unwrap();
+        within(LONG_WAIT, "all sessions", || {
+            (self.fleet.counts().open == count).then_some(())
+        });
     }
 
     fn messages_about(&self, input: &Cid) -> usize {
@@ -48,7 +58,10 @@ impl Workers {
 }
 
 fn sessions_only() -> Options {
-    Options { sessions_only: true, ..Options::default() }
+    Options {
+        sessions_only: true,
+        ..Options::default()
+    }
 }
 
 fn lone_master() -> (TempDir, Daemon) {
@@ -56,14 +69,26 @@ fn lone_master() -> (TempDir, Daemon) {
     let namespace = format!("scheduling-{}", random::u64());
     let env = vec![("IPFS_KIT_SWARM_CONNECTIONS", "2048")];
 
-    let master =
-        Daemon::start(&folder.path().join("master"), &Start { namespace: &namespace, env, ..Start::default() });
+    let master = Daemon::start(
+        &folder.path().join("master"),
+        &Start {
+            namespace: &namespace,
+            env,
+            ..Start::default()
+        },
+    );
     master.json(&["cluster", "init"]);
     (folder, master)
 }
 
 fn new_cid() -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, bytes::Bytes::copy_from_slice(&random::bytes::<16>())).unwrap().cid()
+    *Block::new(
+        Codec::Raw,
+        Hash::Sha2_256,
+        bytes::Bytes::copy_from_slice(&random::bytes::<16>()),
+    )
+    .unwrap()
+    .cid()
 }
 
 fn call(node: &Daemon, request: &str, body: &str) -> Value {
@@ -75,7 +100,10 @@ fn call(node: &Daemon, request: &str, body: &str) -> Value {
 fn submit(node: &Daemon, kind: &str, input: Option<Cid>, params: Value) -> String {
     let input = input.map(|cid| cid.to_string());
     let order = json!({ "kind": kind, "input": input, "params": params, "direct": true, "timeout_ms": 3_600_000 });
-    call(node, "POST /api/v2/tasks", &order.to_string())["id"].as_str().unwrap().into()
+    call(node, "POST /api/v2/tasks", &order.to_string())["id"]
+        .as_str()
+        .unwrap()
+        .into()
 }
 
 fn status(node: &Daemon, task: &str) -> Value {
@@ -83,7 +111,10 @@ fn status(node: &Daemon, task: &str) -> Value {
 }
 
 fn completed(node: &Daemon, task: &str) -> Value {
-    assert_eq!(call(node, &format!("GET /api/v2/tasks/wait?id={task}"), "")["state"], "completed");
+    assert_eq!(
+        call(node, &format!("GET /api/v2/tasks/wait?id={task}"), "")["state"],
+        "completed"
+    );
     status(node, task)
 }
 
@@ -94,19 +125,31 @@ fn run(node: &Daemon, input: Option<Cid>, params: Value) -> Value {
 /// The result of a new task, and its worker.
 fn new_result(node: &Daemon) -> (Cid, Value) {
     let result = new_cid();
-    (result, run(node, None, json!({ "result": result.to_string() }))["worker"].clone())
+    (
+        result,
+        run(node, None, json!({ "result": result.to_string() }))["worker"].clone(),
+    )
 }
 
 fn metric(node: &Daemon, series: &str) -> Option<usize> {
     let (_, _, text) = http(node, "GET /metrics", &[], "");
-    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+    text.lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
 /// The leader's messages and row reads for a task. The lower quartile leaves out the tasks beside which timers ran.
 fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usize; 2] {
     let rows_read = || {
         // The scheduler answers this after it has handled all earlier events.
-        http(master, &format!("GET /api/v2/tasks/explain?id={}", ipfs_kit::cluster::TaskId([0; 32])), &[], "");
+        http(
+            master,
+            &format!(
+                "GET /api/v2/tasks/explain?id={}",
+                ipfs_kit::cluster::TaskId([0; 32])
+            ),
+            &[],
+            "",
+        );
         metric(master, r#"cluster_scheduler_rows_total{cause="event"}"#).unwrap_or(0)
     };
 
@@ -132,10 +175,19 @@ fn a_task_costs_the_same_messages_and_rows_at_10_and_1000_workers() {
         let level = &master.json(&["cluster", "status"])["feature_level"];
         (*level == ipfs_kit::cluster::state::FEATURE_LEVEL).then_some(())
     });
-    let costs = || [cost(&master, &workers, || new_result(&master).0), cost(&master, &workers, new_cid)];
+    let costs = || {
+        [
+            cost(&master, &workers, || new_result(&master).0),
+            cost(&master, &workers, new_cid),
+        ]
+    };
 
     let of_few = costs();
-    assert_eq!(of_few.map(|[messages, _]| messages), [2, MAX_ASKED + 1], "queries and one assignment");
+    assert_eq!(
+        of_few.map(|[messages, _]| messages),
+        [2, MAX_ASKED + 1],
+        "queries and one assignment"
+    );
     assert!(of_few.iter().all(|[_, rows]| *rows > 0));
 
     workers.grow(&master, 1_000);
@@ -159,7 +211,13 @@ fn among_many_workers_a_few_queries_find_the_holders() {
     // The worker that an idle cluster chooses is busy while another gets a result and fetches an input.
     let long = submit(&master, "simulated", None, json!({ "ms": "3600000" }));
     let fetched = new_cid();
-    let stored = [new_result(&master), (fetched, run(&master, Some(fetched), json!({}))["worker"].clone())];
+    let stored = [
+        new_result(&master),
+        (
+            fetched,
+            run(&master, Some(fetched), json!({}))["worker"].clone(),
+        ),
+    ];
     master.ok(&["task", "cancel", &long]);
 
     for (input, holder) in stored {
@@ -171,13 +229,22 @@ fn among_many_workers_a_few_queries_find_the_holders() {
 #[test]
 fn a_task_whose_holder_has_answered_waits_for_no_silent_worker() {
     let (_folder, master) = lone_master();
-    let workers = Workers::join(&master, 2, Options { only_holders_answer: true, ..sessions_only() });
+    let workers = Workers::join(
+        &master,
+        2,
+        Options {
+            only_holders_answer: true,
+            ..sessions_only()
+        },
+    );
     // This occupies the silent worker, so the holder gets all other tasks.
     submit(&master, "simulated", None, json!({ "ms": "3600000" }));
     let (input, holder) = new_result(&master);
 
     let task = submit(&master, "simulated", Some(input), json!({}));
-    eventually("the holder's answer", || (workers.fleet.counts().held > 0).then_some(()));
+    eventually("the holder's answer", || {
+        (workers.fleet.counts().held > 0).then_some(())
+    });
     // The outcome of the first follows the answer, and the second follows what the leader has made of that.
     for _ in 0..2 {
         run(&master, None, json!({}));
@@ -195,7 +262,8 @@ fn prefetched_tasks_do_not_starve_an_earlier_one_of_another_kind() {
 
         // The priority puts these first, and their ends open the window.
         workers.fleet.is_paused.send_replace(true);
-        let earlier = json!({ "kind": "simulated", "params": { "ms": "10" }, "direct": true, "priority": 1 });
+        let earlier =
+            json!({ "kind": "simulated", "params": { "ms": "10" }, "direct": true, "priority": 1 });
         for _ in 0..8 {
             call(&master, "POST /api/v2/tasks", &earlier.to_string());
         }
@@ -223,7 +291,9 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
     workers.fleet.is_paused.send_replace(true);
     let client = Client::connect(&cluster.masters[0].api).unwrap();
     let submissions = stream::iter(0..TASKS).map(async |number| {
-        let input = number.is_multiple_of(INPUT_STEP).then(|| new_cid().to_string());
+        let input = number
+            .is_multiple_of(INPUT_STEP)
+            .then(|| new_cid().to_string());
         let task = TaskRequest {
             kind: "simulated".into(),
             input,
@@ -233,26 +303,54 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
         };
         client.task_submit(&task).await.unwrap().id
     });
-    let tasks: BTreeSet<String> = workers.runtime.block_on(submissions.buffered(CLIENTS).collect());
-    let last = submit(&cluster.masters[0], "simulated", None, json!({ "ipfs-kit.needs": "gpu" }));
-    eventually("full workers", || (workers.fleet.counts().attempts >= 2 * SIMULATED).then_some(()));
+    let tasks: BTreeSet<String> = workers
+        .runtime
+        .block_on(submissions.buffered(CLIENTS).collect());
+    let last = submit(
+        &cluster.masters[0],
+        "simulated",
+        None,
+        json!({ "ipfs-kit.needs": "gpu" }),
+    );
+    eventually("full workers", || {
+        (workers.fleet.counts().attempts >= 2 * SIMULATED).then_some(())
+    });
 
     let leads = |master: &Daemon| metric(master, "cluster_raft_is_leader") == Some(1);
     let leader = eventually("a leader", || cluster.masters.iter().position(leads));
     cluster.masters.remove(leader).kill();
     workers.fleet.restart(SIMULATED / 10);
 
-    within(LONG_WAIT, "a session of every worker, the real ones too", || {
-        let (_, _, reply) = http(&cluster.masters[0], &format!("GET /api/v2/tasks/explain?id={last}"), &[], "");
-        let explanation: Value = serde_json::from_str(&reply).ok()?;
-        let is_back = |member: &&Value| member["role"] == "worker" && !member["note"].to_string().contains("is away");
-        let back = explanation["members"].as_array()?.iter().filter(is_back).count();
-        (back == SIMULATED + cluster.workers.len() && workers.fleet.counts().open == SIMULATED).then_some(())
-    });
+    within(
+        LONG_WAIT,
+        "a session of every worker, the real ones too",
+        || {
+            let (_, _, reply) = http(
+                &cluster.masters[0],
+                &format!("GET /api/v2/tasks/explain?id={last}"),
+                &[],
+                "",
+            );
+            let explanation: Value = serde_json::from_str(&reply).ok()?;
+            let is_back = |member: &&Value| {
+                member["role"] == "worker" && !member["note"].to_string().contains("is away")
+            };
+            let back = explanation["members"]
+                .as_array()?
+                .iter()
+                .filter(is_back)
+                .count();
+            (back == SIMULATED + cluster.workers.len() && workers.fleet.counts().open == SIMULATED)
+                .then_some(())
+        },
+    );
 
     workers.fleet.is_paused.send_replace(false);
     let leader = within(LONG_WAIT, "the end of the backlog", || {
-        cluster.masters.iter().find(|master| metric(master, "cluster_tasks_open") == Some(1))
+        cluster
+            .masters
+            .iter()
+            .find(|master| metric(master, "cluster_tasks_open") == Some(1))
     });
     assert_eq!(all_completed(leader), tasks);
 }
@@ -261,10 +359,22 @@ fn all_completed(node: &Daemon) -> BTreeSet<String> {
     let mut tasks = BTreeSet::new();
     let mut after = String::new();
     loop {
-        let page = call(node, &format!("GET /api/v2/tasks?state=completed{after}"), "");
-        tasks.extend(page["tasks"].as_array().unwrap().iter().map(|task| task["id"].as_str().unwrap().to_owned()));
+        let page = call(
+            node,
+            &format!("GET /api/v2/tasks?state=completed{after}"),
+            "",
+        );
+        tasks.extend(
+            page["tasks"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|task| task["id"].as_str().unwrap().to_owned()),
+        );
 
-        let Some(next) = page["next"].as_str() else { return tasks };
+        let Some(next) = page["next"].as_str() else {
+            return tasks;
+        };
         after = format!("&after={next}");
     }
 }

@@ -21,7 +21,9 @@ struct Machine {
 
 impl Machine {
     fn new() -> Machine {
-        let machine = Machine { folder: tempfile::tempdir().unwrap() };
+        let machine = Machine {
+            folder: tempfile::tempdir().unwrap(),
+        };
         fs::create_dir(machine.path("admin")).unwrap();
         fs::write(machine.path("daemon.yaml"), "# by hand\n").unwrap();
         machine
@@ -34,13 +36,25 @@ impl Machine {
     fn start(&self, variables: &[(&str, &str)]) -> Daemon {
         let file = self.path("daemon.yaml");
         let env = [&[("IPFS_KIT_CONFIG", file.to_str().unwrap())], variables].concat();
-        Daemon::start(&self.path("repo"), &Start { namespace: "service", env, ..Start::default() })
+        Daemon::start(
+            &self.path("repo"),
+            &Start {
+                namespace: "service",
+                env,
+                ..Start::default()
+            },
+        )
     }
 
     fn command(&self, line: &str) -> Command {
         let mut command = binary();
-        command.env_remove("IPFS_KIT_CONFIG").env("IPFS_KIT_PATH", self.path("repo")).env("HOME", self.path("admin"));
-        command.current_dir(self.path("admin")).args(line.split(' '));
+        command
+            .env_remove("IPFS_KIT_CONFIG")
+            .env("IPFS_KIT_PATH", self.path("repo"))
+            .env("HOME", self.path("admin"));
+        command
+            .current_dir(self.path("admin"))
+            .args(line.split(' '));
         command
     }
 
@@ -55,7 +69,11 @@ impl Machine {
 fn expect(command: &mut Command, code: i32, text: &str) {
     let out = command.output().unwrap();
     let said = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
-    assert!(out.status.code() == Some(code) && said.contains(text), "{}: {said}", out.status);
+    assert!(
+        out.status.code() == Some(code) && said.contains(text),
+        "{}: {said}",
+        out.status
+    );
 }
 
 fn is_root() -> bool {
@@ -67,45 +85,108 @@ fn is_root() -> bool {
 }
 
 fn give_away(path: &Path) {
-    assert!(Command::new("chown").args(["-R", &OTHER_USER.to_string()]).arg(path).status().unwrap().success());
+    assert!(
+        Command::new("chown")
+            .args(["-R", &OTHER_USER.to_string()])
+            .arg(path)
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 #[test]
 fn config_acts_on_the_file_of_a_running_or_stopped_daemon() {
     let machine = Machine::new();
     let daemon = machine.start(&[]);
-    machine.expect("config set storage.max 1GiB", 0, "daemon.yaml: storage.max = 1GiB");
+    machine.expect(
+        "config set storage.max 1GiB",
+        0,
+        "daemon.yaml: storage.max = 1GiB",
+    );
     daemon.stop();
     machine.expect("repo stat", 0, "1073741824");
 
-    fs::write(machine.path("admin/ipfs_config.yaml"), "storage: {max: 7GiB}\n").unwrap();
-    machine.expect("config get storage.max", 0, "1GiB\nnote: the daemon does not read ./ipfs_config.yaml");
-    machine.expect("config Datastore.StorageMax 2GiB", 0, "daemon.yaml: storage.max");
-    machine.expect("--config other.yaml config set storage.max 3GiB", 0, "does not read this file");
+    fs::write(
+        machine.path("admin/ipfs_config.yaml"),
+        "storage: {max: 7GiB}\n",
+    )
+    .unwrap();
+    machine.expect(
+        "config get storage.max",
+        0,
+        "1GiB\nnote: the daemon does not read ./ipfs_config.yaml",
+    );
+    machine.expect(
+        "config Datastore.StorageMax 2GiB",
+        0,
+        "daemon.yaml: storage.max",
+    );
+    machine.expect(
+        "--config other.yaml config set storage.max 3GiB",
+        0,
+        "does not read this file",
+    );
     let _daemon = machine.start(&[]);
     machine.expect("repo stat", 0, "2147483648");
 
     fs::write(machine.path("daemon.yaml"), "storage: {max: much}\n").unwrap();
     machine.expect("config check", 1, "daemon.yaml:1:16");
-    machine.expect("config set storage.max 1GiB", 0, "restart the running daemon");
+    machine.expect(
+        "config set storage.max 1GiB",
+        0,
+        "restart the running daemon",
+    );
 }
 
 #[test]
 fn config_knows_the_variables_and_flags_of_the_daemon() {
     let machine = Machine::new();
-    machine.start(&[("IPFS_KIT_STORAGE_MAX", "5GiB"), ("IPFS_KIT_API_TOKN", "hunter2")]).stop();
+    machine
+        .start(&[
+            ("IPFS_KIT_STORAGE_MAX", "5GiB"),
+            ("IPFS_KIT_API_TOKN", "hunter2"),
+        ])
+        .stop();
 
-    machine.expect("config get storage.max", 0, "5GiB\nnote: the daemon was started with $IPFS_KIT_STORAGE_MAX");
+    machine.expect(
+        "config get storage.max",
+        0,
+        "5GiB\nnote: the daemon was started with $IPFS_KIT_STORAGE_MAX",
+    );
     machine.expect("config Datastore.StorageMax", 0, "5GiB");
-    machine.expect("config set storage.max 1GiB", 1, "$IPFS_KIT_STORAGE_MAX, which overrides storage.max in /");
-    assert_eq!(fs::read_to_string(machine.path("daemon.yaml")).unwrap(), "# by hand\n");
-    machine.expect("--config ../daemon.yaml config set storage.max 1GiB", 0, "which overrides the file");
+    machine.expect(
+        "config set storage.max 1GiB",
+        1,
+        "$IPFS_KIT_STORAGE_MAX, which overrides storage.max in /",
+    );
+    assert_eq!(
+        fs::read_to_string(machine.path("daemon.yaml")).unwrap(),
+        "# by hand\n"
+    );
+    machine.expect(
+        "--config ../daemon.yaml config set storage.max 1GiB",
+        0,
+        "which overrides the file",
+    );
 
-    machine.expect("config set dht.namespace other", 0, "started with --dht-namespace");
+    machine.expect(
+        "config set dht.namespace other",
+        0,
+        "started with --dht-namespace",
+    );
     machine.expect("config get dht.namespace", 0, "service\n");
     machine.expect("config get swarm.listen", 0, "/ip4/127.0.0.1/tcp/0\n");
-    machine.expect("config check", 0, "daemon's environment, unknown variable IPFS_KIT_API_TOKN");
-    assert!(!fs::read_to_string(machine.path("repo/launch.json")).unwrap().contains("hunter2"));
+    machine.expect(
+        "config check",
+        0,
+        "daemon's environment, unknown variable IPFS_KIT_API_TOKN",
+    );
+    assert!(
+        !fs::read_to_string(machine.path("repo/launch.json"))
+            .unwrap()
+            .contains("hunter2")
+    );
 
     // The next daemon inherits nothing, and one that finds the repo locked records nothing.
     let _daemon = machine.start(&[]);
@@ -119,7 +200,11 @@ fn config_fails_when_the_file_of_the_daemon_cannot_be_used() {
     let machine = Machine::new();
     machine.start(&[]).stop();
     fs::remove_file(machine.path("daemon.yaml")).unwrap();
-    for line in ["config set storage.max 1GiB", "config get storage.max", "config check"] {
+    for line in [
+        "config set storage.max 1GiB",
+        "config get storage.max",
+        "config check",
+    ] {
         machine.expect(line, 1, "daemon.yaml, which cannot be read");
     }
 
@@ -131,7 +216,11 @@ fn config_fails_when_the_file_of_the_daemon_cannot_be_used() {
     machine.expect("config set storage.max 1GiB", 1, "reads no file");
 
     fs::rename(machine.path("repo"), machine.path("moved")).unwrap();
-    machine.expect("--repo ../moved config set storage.max 1GiB", 0, "moved/config.yaml");
+    machine.expect(
+        "--repo ../moved config set storage.max 1GiB",
+        0,
+        "moved/config.yaml",
+    );
 }
 
 #[test]
@@ -148,13 +237,23 @@ fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
     machine.expect("repo export ../export", 0, "export");
 
     give_away(&repo);
-    for line in ["id", "cluster recover --confirm", "repo migrate", "repo import --with-keys ../export", "daemon"] {
+    for line in [
+        "id",
+        "cluster recover --confirm",
+        "repo migrate",
+        "repo import --with-keys ../export",
+        "daemon",
+    ] {
         machine.expect(line, 1, "sudo -u '#54321' ipfs-kit --repo");
     }
     machine.expect("config set storage.max 1GiB", 0, "repo/config.yaml");
     machine.expect("config set storage.max 2GiB", 0, "repo/config.yaml");
     machine.expect("config save ../repo/config.json", 0, "storage.max");
-    let found = Command::new("find").arg(&repo).args(["-user", "0"]).output().unwrap();
+    let found = Command::new("find")
+        .arg(&repo)
+        .args(["-user", "0"])
+        .output()
+        .unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 }
 
@@ -165,7 +264,11 @@ fn root_follows_the_daemon_of_another_user_only_to_a_file_of_that_user() {
     }
     let machine = Machine::new();
     give_away(&machine.start(&[]).stop());
-    machine.expect("config set storage.max 1GiB", 1, "daemon.yaml, which is neither");
+    machine.expect(
+        "config set storage.max 1GiB",
+        1,
+        "daemon.yaml, which is neither",
+    );
 
     let file = machine.path("daemon.yaml");
     chown(&file, Some(OTHER_USER), Some(OTHER_USER)).unwrap();
@@ -186,12 +289,22 @@ fn working_and_home_folders_that_cannot_be_entered_are_skipped() {
         // Root enters every folder, and another user may not reach the build's.
         give_away(machine.folder.path());
         let copy = machine.path("ipfs-kit");
-        assert!(Command::new("cp").arg(binary_path()).arg(&copy).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg(binary_path())
+                .arg(&copy)
+                .status()
+                .unwrap()
+                .success()
+        );
         command.arg(copy).uid(OTHER_USER);
     } else {
         command.arg(binary_path());
     }
-    command.env_remove("IPFS_KIT_CONFIG").env("IPFS_KIT_PATH", machine.path("repo")).env("HOME", &admin);
+    command
+        .env_remove("IPFS_KIT_CONFIG")
+        .env("IPFS_KIT_PATH", machine.path("repo"))
+        .env("HOME", &admin);
 
     expect(command.current_dir(&admin), 0, "12D3");
     fs::set_permissions(admin, Permissions::from_mode(0o700)).unwrap();
@@ -206,13 +319,40 @@ fn unknown_variables_get_a_warning_with_a_suggestion() {
         ("PORT", "'ipfs-kit config show --verbose'"),
     ] {
         let warning = format!("warning: unknown variable IPFS_KIT_{name} is ignored; {advice}");
-        expect(binary().env(format!("IPFS_KIT_{name}"), "5001").args(["config", "check"]), 0, &warning);
+        expect(
+            binary()
+                .env(format!("IPFS_KIT_{name}"), "5001")
+                .args(["config", "check"]),
+            0,
+            &warning,
+        );
     }
 
-    let ours = ["BIN", "TESTED", "TOOLS", "TASK", "KIND", "FENCE", "API_TOKEN"];
-    let links = ["PORT", "SERVICE_HOST", "MASTER_SERVICE_PORT_API", "PORT_5001_TCP", "MASTER_PORT_4001_UDP_ADDR"];
-    let variables = ours.iter().chain(&links).map(|name| (format!("IPFS_KIT_{name}"), "tcp://127.0.0.1:5001"));
-    let out = binary().envs(variables).args(["config", "check"]).output().unwrap();
+    let ours = [
+        "BIN",
+        "TESTED",
+        "TOOLS",
+        "TASK",
+        "KIND",
+        "FENCE",
+        "API_TOKEN",
+    ];
+    let links = [
+        "PORT",
+        "SERVICE_HOST",
+        "MASTER_SERVICE_PORT_API",
+        "PORT_5001_TCP",
+        "MASTER_PORT_4001_UDP_ADDR",
+    ];
+    let variables = ours
+        .iter()
+        .chain(&links)
+        .map(|name| (format!("IPFS_KIT_{name}"), "tcp://127.0.0.1:5001"));
+    let out = binary()
+        .envs(variables)
+        .args(["config", "check"])
+        .output()
+        .unwrap();
     assert!(out.status.success() && out.stderr.is_empty(), "{out:?}");
 }
 
@@ -222,13 +362,21 @@ fn a_failed_start_keeps_the_record_and_a_missing_record_is_named() {
     machine.start(&[]).stop();
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let api = taken.local_addr().unwrap();
-    machine.expect(&format!("daemon --api {api} --swarm /ip4/127.0.0.1/tcp/0"), 1, "cannot listen");
+    machine.expect(
+        &format!("daemon --api {api} --swarm /ip4/127.0.0.1/tcp/0"),
+        1,
+        "cannot listen",
+    );
     machine.expect("config set storage.max 1GiB", 0, "daemon.yaml: storage.max");
 
     // As with a daemon of an earlier release.
     let _daemon = machine.start(&[]);
     fs::remove_file(machine.path("repo/launch.json")).unwrap();
-    machine.expect("config set storage.max 2GiB", 0, "has not recorded its settings file");
+    machine.expect(
+        "config set storage.max 2GiB",
+        0,
+        "has not recorded its settings file",
+    );
 }
 
 #[test]
@@ -241,6 +389,9 @@ fn root_is_warned_when_it_makes_a_repo_in_the_folder_of_another_user() {
     give_away(&machine.path("repo"));
 
     machine.expect("config set storage.max 1GiB", 0, "repo/config.yaml");
-    assert_eq!(machine.path("repo/config.yaml").metadata().unwrap().uid(), OTHER_USER);
+    assert_eq!(
+        machine.path("repo/config.yaml").metadata().unwrap().uid(),
+        OTHER_USER
+    );
     machine.expect("init", 0, "chown -R 54321");
 }

@@ -11,7 +11,8 @@ use crate::common::{Daemon, FORM, Start, WAIT_LIMIT, eventually};
 #[test]
 fn a_files_command_that_waits_for_a_block_stalls_no_other() {
     let folder = tempfile::tempdir().unwrap();
-    let [source, daemon] = ["source", "daemon"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
+    let [source, daemon] = ["source", "daemon"]
+        .map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
     let changes: [&[&str]; 6] = [
         &["mkdir", "/far/0/new"],
         &["rm", "-r", "/far/1/1"],
@@ -26,20 +27,40 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
     let root = String::from_utf8(source.ok(&["files", "stat", "--hash", "/"])).unwrap();
     let block = folder.path().join("block");
     fs::write(&block, source.ok(&["block", "get", root.trim()])).unwrap();
-    daemon.ok(&["block", "put", "--cid-codec", "dag-pb", block.to_str().unwrap()]);
+    daemon.ok(&[
+        "block",
+        "put",
+        "--cid-codec",
+        "dag-pb",
+        block.to_str().unwrap(),
+    ]);
     daemon.ok(&["files", "cp", &format!("/ipfs/{}", root.trim()), "/far"]);
 
     let waiting = changes.map(|change| {
         let mut command = crate::common::binary();
-        command.args(["--api-url", &daemon.api, "--timeout", "0", "files"]).args(change);
+        command
+            .args(["--api-url", &daemon.api, "--timeout", "0", "files"])
+            .args(change);
         std::thread::spawn(move || command.output().unwrap())
     });
-    let wanted = || String::from_utf8(daemon.ok(&["bitswap", "wantlist"])).unwrap().lines().count();
-    eventually("all wait side by side", || (wanted() == changes.len()).then_some(()));
+    let wanted = || {
+        String::from_utf8(daemon.ok(&["bitswap", "wantlist"]))
+            .unwrap()
+            .lines()
+            .count()
+    };
+    eventually("all wait side by side", || {
+        (wanted() == changes.len()).then_some(())
+    });
     daemon.ok(&["files", "mkdir", "/unrelated"]);
     daemon.ok(&["files", "mkdir", "/gone"]);
-    let failed =
-        crate::common::http(&daemon, "POST /api/v0/files/rm?arg=/far/0/0&arg=/gone&r=1&block-timeout=100ms", &[], "").2;
+    let failed = crate::common::http(
+        &daemon,
+        "POST /api/v0/files/rm?arg=/far/0/0&arg=/gone&r=1&block-timeout=100ms",
+        &[],
+        "",
+    )
+    .2;
     assert!(failed.contains("/far/0/0: "), "{failed}");
 
     daemon.ok(&["connect", &source.address()]);
@@ -47,7 +68,10 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
         assert!(output.status.success(), "{output:?}");
     }
     let list = |path| String::from_utf8(daemon.ok(&["files", "ls", path])).unwrap();
-    assert_eq!(["/", "/far/0", "/far/1"].map(list), ["copied\nfar\nmoved\nunrelated\n", "0\nnew\n", ""]);
+    assert_eq!(
+        ["/", "/far/0", "/far/1"].map(list),
+        ["copied\nfar\nmoved\nunrelated\n", "0\nnew\n", ""]
+    );
 }
 
 #[test]
@@ -62,12 +86,24 @@ fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
             "--xyz\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{path}%2F{n:05}\"\r\n\r\n{text}\r\n"
         )
     };
-    let body =
-        (1..FILES).map(|n| part(n, "x")).collect::<String>() + &part(FILES, &"x".repeat(40 << 20)) + "--xyz--\r\n";
-    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", daemon.api.rsplit('/').next().unwrap())).unwrap();
+    let body = (1..FILES).map(|n| part(n, "x")).collect::<String>()
+        + &part(FILES, &"x".repeat(40 << 20))
+        + "--xyz--\r\n";
+    let mut stream = TcpStream::connect(format!(
+        "127.0.0.1:{}",
+        daemon.api.rsplit('/').next().unwrap()
+    ))
+    .unwrap();
     stream.set_write_timeout(Some(WAIT_LIMIT / 2)).unwrap();
-    let head = "POST /api/v0/add HTTP/1.1\r\nHost: localhost\r\nUser-Agent: test\r\nConnection: close";
-    write!(stream, "{head}\r\nContent-Type: {}\r\nContent-Length: {}\r\n\r\n{body}", FORM.1, body.len()).unwrap();
+    let head =
+        "POST /api/v0/add HTTP/1.1\r\nHost: localhost\r\nUser-Agent: test\r\nConnection: close";
+    write!(
+        stream,
+        "{head}\r\nContent-Type: {}\r\nContent-Length: {}\r\n\r\n{body}",
+        FORM.1,
+        body.len()
+    )
+    .unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     let chunks = response.split_once("\r\n\r\n").unwrap().1;

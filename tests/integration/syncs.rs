@@ -20,14 +20,24 @@ impl SlowDisk {
     fn of(daemon: &Daemon) -> Option<SlowDisk> {
         let log = daemon.repo.with_extension("syncs");
         let tracer = daemon.delay_syncs(Duration::from_millis(100), None, &log);
-        let left_out = |why: &String| loudly(&format!("LEFT OUT: no sync can be delayed on this machine: {why}"));
-        Some(SlowDisk { tracer: tracer.inspect_err(left_out).ok()?, log })
+        let left_out = |why: &String| {
+            loudly(&format!(
+                "LEFT OUT: no sync can be delayed on this machine: {why}"
+            ))
+        };
+        Some(SlowDisk {
+            tracer: tracer.inspect_err(left_out).ok()?,
+            log,
+        })
     }
 
     /// A line with the file's path for each sync so far.
     fn syncs(&self) -> Vec<String> {
         let log = fs::read_to_string(&self.log).unwrap();
-        log.lines().filter(|line| line.contains("fdatasync(")).map(Into::into).collect()
+        log.lines()
+            .filter(|line| line.contains("fdatasync("))
+            .map(Into::into)
+            .collect()
     }
 
     /// The number of syncs during `run`.
@@ -48,10 +58,16 @@ impl Drop for SlowDisk {
 /// Adds a folder of [`ITEMS`] files; returns its CID and theirs.
 fn add_items(daemon: &Daemon) -> (String, Vec<String>) {
     let folder = tempfile::tempdir().unwrap();
-    (0..ITEMS).for_each(|n| fs::write(folder.path().join(n.to_string()), item("input", n)).unwrap());
+    (0..ITEMS)
+        .for_each(|n| fs::write(folder.path().join(n.to_string()), item("input", n)).unwrap());
     let cid = |of: &serde_json::Value| of["cid"].as_str().unwrap().to_owned();
     let root = cid(&daemon.json(&["add", "-r", folder.path().to_str().unwrap()]));
-    let files = daemon.json(&["ls", &root])["entries"].as_array().unwrap().iter().map(cid).collect();
+    let files = daemon.json(&["ls", &root])["entries"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(cid)
+        .collect();
     (root, files)
 }
 
@@ -62,9 +78,24 @@ fn item(round: &str, n: usize) -> Vec<u8> {
 
 /// A CAR archive with one block, which is its root.
 fn archive(data: Vec<u8>) -> Vec<u8> {
-    let cid = Block::new(Codec::Raw, Hash::Sha2_256, data.clone()).unwrap().cid().to_bytes();
-    let header = [b"\xa2\x65roots\x81\xd8\x2a\x58\x25\x00", &cid[..], b"\x67version\x01"].concat();
-    [&[header.len() as u8], &header[..], &[(cid.len() + data.len()) as u8], &cid, &data].concat()
+    let cid = Block::new(Codec::Raw, Hash::Sha2_256, data.clone())
+        .unwrap()
+        .cid()
+        .to_bytes();
+    let header = [
+        b"\xa2\x65roots\x81\xd8\x2a\x58\x25\x00",
+        &cid[..],
+        b"\x67version\x01",
+    ]
+    .concat();
+    [
+        &[header.len() as u8],
+        &header[..],
+        &[(cid.len() + data.len()) as u8],
+        &cid,
+        &data,
+    ]
+    .concat()
 }
 
 #[test]
@@ -72,30 +103,66 @@ fn archive(data: Vec<u8>) -> Vec<u8> {
 fn the_items_of_one_command_share_syncs() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
-    let Some(disk) = SlowDisk::of(&daemon) else { return };
+    let Some(disk) = SlowDisk::of(&daemon) else {
+        return;
+    };
     let mut counts = Vec::new();
 
-    for route in ["add?pin=true", "block/put?pin=true", "dag/put?pin=true", "dag/import"] {
+    for route in [
+        "add?pin=true",
+        "block/put?pin=true",
+        "dag/put?pin=true",
+        "dag/import",
+    ] {
         let part = |n| {
-            let data = if route == "dag/import" { archive(item(route, n)) } else { item(route, n) };
-            form(&format!("{n}"), &data).strip_suffix(CLOSING).unwrap().to_vec()
+            let data = if route == "dag/import" {
+                archive(item(route, n))
+            } else {
+                item(route, n)
+            };
+            form(&format!("{n}"), &data)
+                .strip_suffix(CLOSING)
+                .unwrap()
+                .to_vec()
         };
-        let body: Vec<u8> = (0..ITEMS).flat_map(part).chain(CLOSING.iter().copied()).collect();
+        let body: Vec<u8> = (0..ITEMS)
+            .flat_map(part)
+            .chain(CLOSING.iter().copied())
+            .collect();
         let count = disk.count(|| {
             let (status, _, reply) = http(&daemon, &format!("POST /api/v0/{route}"), &[FORM], body);
-            assert_eq!((status, reply.lines().count()), (200, ITEMS), "{route}: {reply}");
+            assert_eq!(
+                (status, reply.lines().count()),
+                (200, ITEMS),
+                "{route}: {reply}"
+            );
         });
         counts.push((route, count));
     }
 
-    let files: Vec<String> = (0..ITEMS).map(|n| folder.path().join(n.to_string()).display().to_string()).collect();
-    files.iter().enumerate().for_each(|(n, file)| fs::write(file, item("file", n)).unwrap());
-    let args: Vec<&str> = std::iter::once("add").chain(files.iter().map(String::as_str)).collect();
+    let files: Vec<String> = (0..ITEMS)
+        .map(|n| folder.path().join(n.to_string()).display().to_string())
+        .collect();
+    files
+        .iter()
+        .enumerate()
+        .for_each(|(n, file)| fs::write(file, item("file", n)).unwrap());
+    let args: Vec<&str> = std::iter::once("add")
+        .chain(files.iter().map(String::as_str))
+        .collect();
     counts.push(("ipfs-kit add", disk.count(|| drop(daemon.ok(&args)))));
 
     let pins = daemon.ok(&["pin", "ls", "--type", "recursive", "--quiet"]);
-    assert_eq!(String::from_utf8(pins).unwrap().lines().count(), counts.len() * ITEMS);
-    assert!(counts.iter().all(|(_, count)| (2..ITEMS * 2 / 3).contains(count)), "syncs for {ITEMS} items: {counts:?}");
+    assert_eq!(
+        String::from_utf8(pins).unwrap().lines().count(),
+        counts.len() * ITEMS
+    );
+    assert!(
+        counts
+            .iter()
+            .all(|(_, count)| (2..ITEMS * 2 / 3).contains(count)),
+        "syncs for {ITEMS} items: {counts:?}"
+    );
 }
 
 #[test]
@@ -104,20 +171,49 @@ fn results_of_tasks_are_durable_and_share_syncs() {
     let folder = tempfile::tempdir().unwrap();
     let settings = folder.path().join("settings.yaml");
     fs::write(&settings, "tasks:\n  parallel: 1\n").unwrap();
-    let start = Start { extra: vec!["--config", settings.to_str().unwrap()], ..Start::default() };
+    let start = Start {
+        extra: vec!["--config", settings.to_str().unwrap()],
+        ..Start::default()
+    };
     let daemon = Daemon::start(&folder.path().join("repo"), &start);
     let (over, cids) = add_items(&daemon);
-    let Some(disk) = SlowDisk::of(&daemon) else { return };
+    let Some(disk) = SlowDisk::of(&daemon) else {
+        return;
+    };
 
     let task = json!({"kind": "hash", "input": cids[0]}).to_string();
-    let (status, _, reply) = http(&daemon, "POST /api/v1/tasks/run", &[("Content-Type", "application/json")], task);
+    let (status, _, reply) = http(
+        &daemon,
+        "POST /api/v1/tasks/run",
+        &[("Content-Type", "application/json")],
+        task,
+    );
     assert_eq!(status, 200, "{reply}");
     let syncs = disk.syncs();
-    let first = |file: &str| syncs.iter().position(|sync| sync.contains(file)).unwrap_or_else(|| panic!("{syncs:?}"));
-    assert!(first("/blocks/") < first("/repo.journal"), "the blocks, then their hold: {syncs:?}");
+    let first = |file: &str| {
+        syncs
+            .iter()
+            .position(|sync| sync.contains(file))
+            .unwrap_or_else(|| panic!("{syncs:?}"))
+    };
+    assert!(
+        first("/blocks/") < first("/repo.journal"),
+        "the blocks, then their hold: {syncs:?}"
+    );
 
-    let count =
-        disk.count(|| drop(daemon.ok(&["job", "run", "hash", "--over", &over, "--chunk", "1", "--parallel", "0"])));
+    let count = disk.count(|| {
+        drop(daemon.ok(&[
+            "job",
+            "run",
+            "hash",
+            "--over",
+            &over,
+            "--chunk",
+            "1",
+            "--parallel",
+            "0",
+        ]))
+    });
     assert!(count < ITEMS, "{count} syncs for {ITEMS} tasks in one slot");
 }
 
@@ -128,15 +224,33 @@ fn dropped_copies_of_pins_share_syncs() {
     let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
     let (_, cids) = add_items(master);
     let cids: Vec<&str> = cids.iter().map(String::as_str).collect();
-    master.ok(&[&["cluster", "pin", "add", "--wait", "--copies", "1"], &cids[..]].concat());
+    master.ok(&[
+        &["cluster", "pin", "add", "--wait", "--copies", "1"],
+        &cids[..],
+    ]
+    .concat());
     let stored = || {
         worker.ok(&["repo", "gc"]);
-        String::from_utf8(worker.ok(&["refs", "local"])).unwrap().lines().count()
+        String::from_utf8(worker.ok(&["refs", "local"]))
+            .unwrap()
+            .lines()
+            .count()
     };
     let before = stored();
-    let Some(disk) = SlowDisk::of(worker) else { return };
+    let Some(disk) = SlowDisk::of(worker) else {
+        return;
+    };
     master.ok(&[&["cluster", "pin", "rm"], &cids[..]].concat());
-    eventually("the worker has dropped its copies", || (stored() + ITEMS <= before).then_some(()));
-    let count = disk.syncs().iter().filter(|sync| sync.contains("/repo.journal")).count();
-    assert!((1..ITEMS / 2).contains(&count), "{count} syncs for {ITEMS} copies");
+    eventually("the worker has dropped its copies", || {
+        (stored() + ITEMS <= before).then_some(())
+    });
+    let count = disk
+        .syncs()
+        .iter()
+        .filter(|sync| sync.contains("/repo.journal"))
+        .count();
+    assert!(
+        (1..ITEMS / 2).contains(&count),
+        "{count} syncs for {ITEMS} copies"
+    );
 }

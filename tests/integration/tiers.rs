@@ -18,7 +18,11 @@ fn start(repo: &Path, settings: &str) -> Daemon {
     fs::write(&file, settings).unwrap();
     Daemon::start(
         repo,
-        &Start { namespace: "tiers", extra: vec!["--config", file.to_str().unwrap()], ..Start::default() },
+        &Start {
+            namespace: "tiers",
+            extra: vec!["--config", file.to_str().unwrap()],
+            ..Start::default()
+        },
     )
 }
 
@@ -30,7 +34,10 @@ fn content(seed: u64, kib: u64) -> Vec<u8> {
 fn add(daemon: &Daemon, data: &[u8], flags: &[&str]) -> String {
     let file = daemon.repo.with_extension("in");
     fs::write(&file, data).unwrap();
-    daemon.json(&[&["add", file.to_str().unwrap()], flags].concat())["cid"].as_str().unwrap().into()
+    daemon.json(&[&["add", file.to_str().unwrap()], flags].concat())["cid"]
+        .as_str()
+        .unwrap()
+        .into()
 }
 
 fn cat(daemon: &Daemon, cid: &str) -> Vec<u8> {
@@ -39,12 +46,29 @@ fn cat(daemon: &Daemon, cid: &str) -> Vec<u8> {
 
 fn stat(daemon: &Daemon, tier: &str, key: &str) -> u64 {
     let stats = daemon.json(&["cache", "stats"]);
-    stats["tiers"].as_array().unwrap().iter().find(|row| row["tier"] == tier).unwrap()[key].as_u64().unwrap()
+    stats["tiers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|row| row["tier"] == tier)
+        .unwrap()[key]
+        .as_u64()
+        .unwrap()
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+    let paths = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .flat_map(|path| {
+            if path.is_dir() {
+                files(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
 }
 
 fn add_tier(daemon: &Daemon, server: &Server) {
@@ -66,17 +90,31 @@ fn add_tier(daemon: &Daemon, server: &Server) {
 fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
-    let settings = format!("cache: {{disk_size: 2MiB, disk_path: {}}}", at("cache").display());
+    let settings = format!(
+        "cache: {{disk_size: 2MiB, disk_path: {}}}",
+        at("cache").display()
+    );
     let (source, reader) = (start(&at("source"), ""), start(&at("reader"), &settings));
     let data = [content(1, 512), content(2, 4096)];
-    let [hot, scan] = data.each_ref().map(|data| add(&source, data, &["--chunker", "size-65536"]));
+    let [hot, scan] = data
+        .each_ref()
+        .map(|data| add(&source, data, &["--chunker", "size-65536"]));
     reader.ok(&["connect", &source.address()]);
     assert!(cat(&reader, &hot) == data[0] && cat(&reader, &hot) == data[0]);
-    assert_eq!((stat(&reader, "network", "hits"), stat(&reader, "cache", "hits")), (9, 9));
+    assert_eq!(
+        (
+            stat(&reader, "network", "hits"),
+            stat(&reader, "cache", "hits")
+        ),
+        (9, 9)
+    );
     assert!(cat(&reader, &scan) == data[1]);
     assert!(reader.ok(&["dag", "export", &scan]) == source.ok(&["dag", "export", &scan]));
     assert_eq!(stat(&reader, "disk", "blocks"), 0);
-    let used: u64 = files(&at("cache")).iter().map(|file| file.metadata().unwrap().len()).sum();
+    let used: u64 = files(&at("cache"))
+        .iter()
+        .map(|file| file.metadata().unwrap().len())
+        .sum();
     assert!((1 << 20..=2 << 20).contains(&used), "{used}");
     assert!(cat(&reader, &hot) == data[0]);
     let other = add(&source, &content(3, 4096), &["--chunker", "size-65536"]);
@@ -87,17 +125,24 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
     let (reader, peer) = (start(&reader.kill(), &settings), start(&at("peer"), ""));
     assert!(reader.ok(&["--offline", "cat", &hot]) == data[0]);
     peer.ok(&["connect", &reader.address()]);
-    assert!(cat(&peer, &hot) == data[0], "peers are served from the cache");
+    assert!(
+        cat(&peer, &hot) == data[0],
+        "peers are served from the cache"
+    );
 
-    files(&at("cache")).iter().for_each(|file| fs::write(file, vec![0; 70_000]).unwrap());
+    files(&at("cache"))
+        .iter()
+        .for_each(|file| fs::write(file, vec![0; 70_000]).unwrap());
     assert!(cat(&reader, &hot) == data[0], "a damaged file is a miss");
 }
 
 #[test]
 fn nothing_that_is_kept_depends_on_the_cache() {
     let folder = tempfile::tempdir().unwrap();
-    let (source, reader) =
-        (start(&folder.path().join("a"), ""), start(&folder.path().join("b"), "cache.disk_size: 8MiB"));
+    let (source, reader) = (
+        start(&folder.path().join("a"), ""),
+        start(&folder.path().join("b"), "cache.disk_size: 8MiB"),
+    );
     reader.ok(&["connect", &source.address()]);
     let data = [content(1, 600), content(2, 1), content(3, 1), content(4, 1)];
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
@@ -122,7 +167,9 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     // Each file has a root and three leaves.
     let data = [1, 2, 3, 4].map(|seed| content(seed, 600));
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
-    let copy = |node: &Daemon, cid: &str| node.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/{cid}")]);
+    let copy = |node: &Daemon, cid: &str| {
+        node.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/{cid}")])
+    };
     let stored_files = || stat(&reader, "disk", "bytes") / (600 * 1024);
 
     copy(&source, &cids[0]);
@@ -139,8 +186,15 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     // These two are read after their copy.
     copy(&reader, &cids[2]);
     cat(&reader, &cids[2]);
-    let export = reader.json(&["repo", "export", folder.path().join("export").to_str().unwrap()]);
-    assert!(export["bytes"].as_u64().unwrap() > 3 * 600 * 1024, "{export}");
+    let export = reader.json(&[
+        "repo",
+        "export",
+        folder.path().join("export").to_str().unwrap(),
+    ]);
+    assert!(
+        export["bytes"].as_u64().unwrap() > 3 * 600 * 1024,
+        "{export}"
+    );
     copy(&reader, &cids[3]);
     cat(&reader, &cids[3]);
 
@@ -170,18 +224,25 @@ fn the_settings_of_the_python_package_take_effect() {
 /// Files that share blocks, on a disk that holds a few of them.
 #[test]
 fn pins_survive_any_order_of_moves_collections_and_kills() {
-    let (folder, server, mut random) = (tempfile::tempdir().unwrap(), Server::start(), Random::new());
+    let (folder, server, mut random) =
+        (tempfile::tempdir().unwrap(), Server::start(), Random::new());
     let mut daemon = start(&folder.path().join("repo"), "storage.max: 2MiB");
     add_tier(&daemon, &server);
     let mut pinned = BTreeSet::new();
     for _ in 0..40 {
-        let chosen: Option<(String, u64, u64)> =
-            pinned.iter().nth(random.below(pinned.len() as u64 + 1) as usize).cloned();
+        let chosen: Option<(String, u64, u64)> = pinned
+            .iter()
+            .nth(random.below(pinned.len() as u64 + 1) as usize)
+            .cloned();
         match (random.below(8), chosen) {
             (0 | 1, Some(pin)) => drop(daemon.ok(&["tier", "archive", &pin.0])),
             (2, Some(pin)) => {
-                let said = String::from_utf8(daemon.run(&["tier", "restore", &pin.0]).stderr).unwrap();
-                assert!(said.is_empty() || said.contains("below the watermark"), "{said}");
+                let said =
+                    String::from_utf8(daemon.run(&["tier", "restore", &pin.0]).stderr).unwrap();
+                assert!(
+                    said.is_empty() || said.contains("below the watermark"),
+                    "{said}"
+                );
             }
             (3, Some(pin)) => {
                 daemon.ok(&["pin", "rm", &pin.0]);
@@ -192,7 +253,15 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
             _ => {
                 let (seed, kib) = (random.below(8), 1 + random.below(700));
                 let version = format!("--cid-version={}", seed % 2);
-                pinned.insert((add(&daemon, &content(seed, kib), &["--chunker=size-32768", &version]), seed, kib));
+                pinned.insert((
+                    add(
+                        &daemon,
+                        &content(seed, kib),
+                        &["--chunker=size-32768", &version],
+                    ),
+                    seed,
+                    kib,
+                ));
             }
         }
     }
@@ -230,51 +299,108 @@ fn wrong_input_is_refused_with_its_remedy() {
     let daemon = start(&folder.path().join("repo"), "");
     let refuses = |line: &str, words: &str| {
         let said = daemon.fails(&Vec::from_iter(line.split(' ')));
-        assert!(said.contains(words) && !said.contains("hunter2"), "{line}: {said}");
+        assert!(
+            said.contains(words) && !said.contains("hunter2"),
+            "{line}: {said}"
+        );
     };
     let (url, key) = (&server.url, daemon.repo.with_extension("key"));
     let access = format!("--endpoint {url} --credentials-file {}", key.display());
     refuses("tier archive --all", "has no tier");
-    refuses(&format!("tier add cold s3://bucket {access}"), "cannot read");
+    refuses(
+        &format!("tier add cold s3://bucket {access}"),
+        "cannot read",
+    );
     fs::write(&key, "id:hunter2").unwrap();
-    refuses(&format!("tier add cold s3://bucket {access}"), "needs the lines");
-    for wrong in ["bucket", "s3://", "s3://id:hunter2@bucket", "s3://bucket/../other"] {
+    refuses(
+        &format!("tier add cold s3://bucket {access}"),
+        "needs the lines",
+    );
+    for wrong in [
+        "bucket",
+        "s3://",
+        "s3://id:hunter2@bucket",
+        "s3://bucket/../other",
+    ] {
         refuses(&format!("tier add cold {wrong} {access}"), "s3://BUCKET");
     }
-    refuses(&format!("tier add cold s3://bucket --endpoint {}", url.replace("//", "//id:hunter2@")), "without a user");
+    refuses(
+        &format!(
+            "tier add cold s3://bucket --endpoint {}",
+            url.replace("//", "//id:hunter2@")
+        ),
+        "without a user",
+    );
     add_tier(&daemon, &server);
     daemon.ok(&["tier", "archive", &add(&daemon, b"text", &[])]);
     refuses("tier archive --all --tier warm", "no tier \"warm\"");
-    refuses(&format!("tier archive {}", add(&daemon, b"absent", &["--only-hash"])), "this node lacks");
+    refuses(
+        &format!("tier archive {}", add(&daemon, b"absent", &["--only-hash"])),
+        "this node lacks",
+    );
     refuses("tier rm cold", "restore or unpin");
-    refuses(&format!("tier add cold s3://bucket/moved {access}"), "its packs are not in");
+    refuses(
+        &format!("tier add cold s3://bucket/moved {access}"),
+        "its packs are not in",
+    );
     refuses("tier recover cold", "--from");
 }
 
 #[test]
 fn a_copied_repo_never_changes_the_objects_of_its_original() {
-    let (folder, server, data) = (tempfile::tempdir().unwrap(), Server::start(), content(9, 64));
-    let (original, copied) = (start(&folder.path().join("original"), ""), folder.path().join("copy"));
+    let (folder, server, data) = (
+        tempfile::tempdir().unwrap(),
+        Server::start(),
+        content(9, 64),
+    );
+    let (original, copied) = (
+        start(&folder.path().join("original"), ""),
+        folder.path().join("copy"),
+    );
     add_tier(&original, &server);
     let cid = add(&original, &data, &[]);
     original.ok(&["tier", "archive", &cid]);
-    assert!(std::process::Command::new("cp").arg("-a").arg(original.stop()).arg(&copied).status().unwrap().success());
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .arg(original.stop())
+            .arg(&copied)
+            .status()
+            .unwrap()
+            .success()
+    );
     let (before, copy) = (server.objects().clone(), start(&copied, ""));
     assert!(cat(&copy, &cid) == data);
     copy.ok(&["pin", "rm", &cid]);
     copy.run(&["repo", "gc"]);
-    assert!(*server.objects() == before, "the original's objects have changed");
-    assert!(copy.fails(&["tier", "archive", &add(&copy, b"new", &[])]).contains("repeat 'ipfs-kit tier add'"));
+    assert!(
+        *server.objects() == before,
+        "the original's objects have changed"
+    );
+    assert!(
+        copy.fails(&["tier", "archive", &add(&copy, b"new", &[])])
+            .contains("repeat 'ipfs-kit tier add'")
+    );
     add_tier(&copy, &server);
     copy.ok(&["repo", "gc"]);
     copy.ok(&["tier", "archive", "--all"]);
     let after = server.objects().clone();
-    assert!(before.iter().all(|(name, data)| after.get(name) == Some(data)), "the original's objects have changed");
+    assert!(
+        before
+            .iter()
+            .all(|(name, data)| after.get(name) == Some(data)),
+        "the original's objects have changed"
+    );
     assert_eq!(packs(&server).len(), 2);
 }
 
 fn packs(server: &Server) -> Vec<String> {
-    server.objects().keys().filter(|name| name.ends_with(".car")).cloned().collect()
+    server
+        .objects()
+        .keys()
+        .filter(|name| name.ends_with(".car"))
+        .cloned()
+        .collect()
 }
 
 /// Files that share blocks, in packs that are deleted or changed.
@@ -311,12 +437,18 @@ fn a_check_names_exactly_the_unreadable_pins_and_adding_them_repairs() {
         let report = String::from_utf8(checked.stdout).unwrap();
         let mut lost = pinned.clone();
         lost.retain(|cid, data| daemon.run(&["--offline", "cat", cid]).stdout != *data);
-        let named: BTreeSet<&str> = report.lines().filter_map(|line| line.strip_prefix("affected ")).collect();
+        let named: BTreeSet<&str> = report
+            .lines()
+            .filter_map(|line| line.strip_prefix("affected "))
+            .collect();
         assert_eq!(named, lost.keys().map(String::as_str).collect(), "{report}");
         assert_eq!(checked.status.success(), lost.is_empty(), "{report}");
 
         daemon = start(&daemon.kill(), settings);
-        assert_eq!(daemon.json(&["tier", "status"])["lost_blocks"] == 0, lost.is_empty());
+        assert_eq!(
+            daemon.json(&["tier", "status"])["lost_blocks"] == 0,
+            lost.is_empty()
+        );
         for data in lost.values() {
             add(&daemon, data, &["--chunker=size-8192"]);
         }

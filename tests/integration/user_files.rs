@@ -17,7 +17,10 @@ struct Node {
 impl Node {
     fn new() -> Node {
         let folder = tempfile::tempdir().unwrap();
-        Node { daemon: Daemon::start(&folder.path().join("repo"), &Start::default()), folder }
+        Node {
+            daemon: Daemon::start(&folder.path().join("repo"), &Start::default()),
+            folder,
+        }
     }
 
     fn file(&self, name: &str, bytes: impl AsRef<[u8]>) -> String {
@@ -35,11 +38,18 @@ impl Node {
     }
 
     fn import(&self, name: &str, text: &str) -> String {
-        self.said(&["meta", "import", &self.file(name, text.replace("$A", A).replace("$B", B))])
+        self.said(&[
+            "meta",
+            "import",
+            &self.file(name, text.replace("$A", A).replace("$B", B)),
+        ])
     }
 
     fn count(&self, query: &str) -> usize {
-        self.daemon.json(&["meta", "query", query])["records"].as_array().unwrap().len()
+        self.daemon.json(&["meta", "query", query])["records"]
+            .as_array()
+            .unwrap()
+            .len()
     }
 
     fn record(&self) -> Value {
@@ -52,18 +62,30 @@ impl Node {
 #[test]
 fn the_author_and_time_of_a_book_are_kept() {
     let node = Node::new();
-    let said = node.import("a.csv", "cid,title,author,time\n$A,Pride and Prejudice,Jane Austen,1813-01-28\n");
+    let said = node.import(
+        "a.csv",
+        "cid,title,author,time\n$A,Pride and Prejudice,Jane Austen,1813-01-28\n",
+    );
     assert_eq!(node.record()["creator"], "Jane Austen");
     assert!(said.contains("property:time"), "{said}");
-    assert_eq!(node.count("author='Jane Austen' property:time<1900-01-01"), 1);
+    assert_eq!(
+        node.count("author='Jane Austen' property:time<1900-01-01"),
+        1
+    );
 }
 
 #[test]
 fn rows_about_one_cid_are_merged() {
     let node = Node::new();
-    let said = node.import("a.csv", "cid,title,tags\n$A,Annual report,finance\n$A,,reviewed\n");
+    let said = node.import(
+        "a.csv",
+        "cid,title,tags\n$A,Annual report,finance\n$A,,reviewed\n",
+    );
     assert_eq!(node.count("title~annual tag=finance tag=reviewed"), 1);
-    assert!(said.starts_with("1 records") && said.contains(&format!("line 3 repeats {A}")), "{said}");
+    assert!(
+        said.starts_with("1 records") && said.contains(&format!("line 3 repeats {A}")),
+        "{said}"
+    );
 }
 
 #[test]
@@ -73,14 +95,29 @@ fn the_tables_of_spreadsheets_can_be_searched() {
         ("cid;price\n$A;9,99\n$B;1.234,50\n", "price>5", 2),
         ("cid,tag\n$A,report\n", "tag=report", 1),
         ("cid,born\n$A,25/03/55\n", "born=*55-03-25", 1),
-        ("Our files\n\ncid,size\n$A,\"1,234,567\"\n", "size=1234567", 1),
+        (
+            "Our files\n\ncid,size\n$A,\"1,234,567\"\n",
+            "size=1234567",
+            1,
+        ),
     ] {
         node.import("a.csv", table);
         assert_eq!(node.count(query), count, "{table}");
     }
     let file = node.file("a.txt", format!("cid;due;weight\n{A};3/4/2026;1.234"));
-    node.said(&["meta", "import", &file, "--dates", "month-first", "--decimal", "comma"]);
-    assert_eq!(node.record()["properties"], json!({"due": "2026-03-04", "weight": 1234}));
+    node.said(&[
+        "meta",
+        "import",
+        &file,
+        "--dates",
+        "month-first",
+        "--decimal",
+        "comma",
+    ]);
+    assert_eq!(
+        node.record()["properties"],
+        json!({"due": "2026-03-04", "weight": 1234})
+    );
 }
 
 #[test]
@@ -88,16 +125,31 @@ fn what_pandas_writes_is_read() {
     let node = Node::new();
     node.import("a.csv", ",cid,title\n0,$A,Annual report\n");
     assert_eq!(node.record()["properties"], json!({}));
-    node.import("a.jsonl", r#"{"cid":"$A","size":1024.0,"properties":{"score":0.93,"note":null}}"#);
-    assert_eq!((node.count("size=1024 score>0.9"), &node.record()["properties"]), (1, &json!({"score": "0.93"})));
-    node.import("a.json", r#"[{"cid":"$A","due":"3\/4\/2026"},{"cid":"$B","due":"25\/4\/2026"}]"#);
+    node.import(
+        "a.jsonl",
+        r#"{"cid":"$A","size":1024.0,"properties":{"score":0.93,"note":null}}"#,
+    );
+    assert_eq!(
+        (
+            node.count("size=1024 score>0.9"),
+            &node.record()["properties"]
+        ),
+        (1, &json!({"score": "0.93"}))
+    );
+    node.import(
+        "a.json",
+        r#"[{"cid":"$A","due":"3\/4\/2026"},{"cid":"$B","due":"25\/4\/2026"}]"#,
+    );
     assert_eq!(node.count("due>=2026-04-01"), 2);
 }
 
 #[test]
 fn texts_stay_texts_in_spreadsheets_and_terminals() {
     let node = Node::new();
-    node.import("a.jsonl", r#"{"cid":"$A","title":"=1+1","name":"@SUM(1,2)","tags":["x|y","\u001b[2J"]}"#);
+    node.import(
+        "a.jsonl",
+        r#"{"cid":"$A","title":"=1+1","name":"@SUM(1,2)","tags":["x|y","\u001b[2J"]}"#,
+    );
     let (before, table) = (node.record(), node.said(&["meta", "export", "--csv"]));
     assert!(table.contains(",\"'@SUM(1,2)\",'=1+1,"), "{table}");
     node.import("a.csv", &table);
@@ -121,7 +173,10 @@ fn the_records_and_filters_of_ipfs_kit_py_are_read() {
     ] {
         assert_eq!(node.count(query), 1, "{query}");
     }
-    assert_eq!(node.count(r#"[("mime_type", "==", "text/plain"), ("size_bytes", "<", 1000)]"#), 0);
+    assert_eq!(
+        node.count(r#"[("mime_type", "==", "text/plain"), ("size_bytes", "<", 1000)]"#),
+        0
+    );
     assert_eq!(node.record()["locations"], json!(["s3://files/notes.txt"]));
 }
 
@@ -137,7 +192,13 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
     for query in matching.split(' ').chain(["title='It's new'"]) {
         assert_eq!(node.count(query), 1, "{query}");
     }
-    for query in ["name=*.pdf", "name=*txt*txt", "tags!=a", "tag=a tags=b", "size>1"] {
+    for query in [
+        "name=*.pdf",
+        "name=*txt*txt",
+        "tags!=a",
+        "tag=a tags=b",
+        "size>1",
+    ] {
         assert_eq!(node.said(&["meta", "query", query]), "", "{query}");
     }
     for (query, hint) in [
@@ -151,17 +212,31 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
         ("price=>1", "operators"),
     ] {
         let said = node.said(&["meta", "query", query]);
-        assert!(said.starts_with("hint: ") && said.contains(hint), "{query}: {said}");
+        assert!(
+            said.starts_with("hint: ") && said.contains(hint),
+            "{query}: {said}"
+        );
     }
 }
 
 #[test]
 fn a_job_list_may_have_any_line_ends() {
     let node = Node::new();
-    let utf16: Vec<u8> = "\u{feff}one\r\ntwo\r\nthree".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16: Vec<u8> = "\u{feff}one\r\ntwo\r\nthree"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
     for list in [&b"one\rtwo\rthree\r"[..], b"one\r\n\ntwo\rthree", &utf16] {
         let added = node.daemon.json(&["add", &node.file("list", list)]);
-        let job = ["job", "run", "word-count", "--parallel", "0", "--over", added["cid"].as_str().unwrap()];
+        let job = [
+            "job",
+            "run",
+            "word-count",
+            "--parallel",
+            "0",
+            "--over",
+            added["cid"].as_str().unwrap(),
+        ];
         assert_eq!(node.daemon.json(&job)["tasks"], 3, "{list:?}");
     }
 }

@@ -60,7 +60,13 @@ pub fn noise(seed: u64, length: usize) -> Vec<u8> {
 
 /// Opens the repo in a directory.
 pub fn open(dir: &Path) -> Result<Repo, StoreError> {
-    Repo::open(dir, StoreOptions { segment_bytes: SEGMENT_BYTES, ..StoreOptions::default() })
+    Repo::open(
+        dir,
+        StoreOptions {
+            segment_bytes: SEGMENT_BYTES,
+            ..StoreOptions::default()
+        },
+    )
 }
 
 /// Runs the workload until an operation fails. `run` must be unique in the repo.
@@ -85,7 +91,10 @@ pub async fn write(repo: Repo, run: u64) -> Result<(), Fail> {
 /// The content of an add by its number: a file or a directory.
 fn added(seed: u64) -> Tree {
     if seed.is_multiple_of(2) {
-        return Tree::from([(String::new(), Some(noise(seed, 1 + (seed * 7919 % 900_000) as usize)))]);
+        return Tree::from([(
+            String::new(),
+            Some(noise(seed, 1 + (seed * 7919 % 900_000) as usize)),
+        )]);
     }
     let mut out = Tree::from([(String::new(), None)]);
     for n in 0..1 + seed % 60 {
@@ -100,7 +109,10 @@ fn added(seed: u64) -> Tree {
 }
 
 fn pieces(bytes: &[u8]) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> {
-    let pieces: Vec<_> = bytes.chunks(100_000).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+    let pieces: Vec<_> = bytes
+        .chunks(100_000)
+        .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+        .collect();
     stream::iter(pieces)
 }
 
@@ -108,15 +120,31 @@ async fn adds(content: &Content, first: u64) -> Result<(), Fail> {
     for seed in first.. {
         let tree = added(seed);
         let cid = match tree.get("") {
-            Some(Some(bytes)) => content.add_stream(pieces(bytes), AddOptions::default()).await?.cid,
+            Some(Some(bytes)) => {
+                content
+                    .add_stream(pieces(bytes), AddOptions::default())
+                    .await?
+                    .cid
+            }
             _ => {
                 let mut adder = content.add_tree(AddOptions::default())?;
                 for (path, bytes) in &tree {
                     if let Some(bytes) = bytes {
-                        adder.file(format!("top/{path}").as_bytes(), Attributes::default(), pieces(bytes)).await?;
+                        adder
+                            .file(
+                                format!("top/{path}").as_bytes(),
+                                Attributes::default(),
+                                pieces(bytes),
+                            )
+                            .await?;
                     }
                 }
-                adder.finish().await?.last().ok_or("a folder has a root")?.cid
+                adder
+                    .finish()
+                    .await?
+                    .last()
+                    .ok_or("a folder has a root")?
+                    .cid
             }
         };
         say(&format!("add {cid} {seed}"));
@@ -128,8 +156,14 @@ async fn adds(content: &Content, first: u64) -> Result<(), Fail> {
 async fn pins(content: &Content, first: u64) -> Result<(), Fail> {
     let mut pinned: Vec<Cid> = Vec::new();
     for seed in first.. {
-        let options = AddOptions { pin: false, ..AddOptions::default() };
-        let cid = content.add_bytes(noise(seed, 1 + (seed * 7919 % 400_000) as usize), options).await?.cid;
+        let options = AddOptions {
+            pin: false,
+            ..AddOptions::default()
+        };
+        let cid = content
+            .add_bytes(noise(seed, 1 + (seed * 7919 % 400_000) as usize), options)
+            .await?
+            .cid;
         match pinned.first().copied().filter(|_| pinned.len() > 8) {
             Some(old) if seed.is_multiple_of(2) => {
                 say(&format!("begin-update {old} {cid}"));
@@ -144,7 +178,9 @@ async fn pins(content: &Content, first: u64) -> Result<(), Fail> {
                     say(&format!("unpin {old}"));
                     pinned.remove(0);
                 }
-                content.pin(&cid, PinKind::Recursive, Some(format!("pin {seed}"))).await?;
+                content
+                    .pin(&cid, PinKind::Recursive, Some(format!("pin {seed}")))
+                    .await?;
                 say(&format!("pin {cid}"));
             }
         }
@@ -158,8 +194,15 @@ async fn compactions(repo: &Repo, first: u64) -> Result<(), Fail> {
     for round in 0.. {
         let mut batch = Vec::new();
         for n in 0..40 {
-            let block = Block::new(Codec::Raw, Hash::Sha2_256, noise(first + round * 40 + n, 8_000))?;
-            batch.push(NewBlock { block, links: Vec::new() });
+            let block = Block::new(
+                Codec::Raw,
+                Hash::Sha2_256,
+                noise(first + round * 40 + n, 8_000),
+            )?;
+            batch.push(NewBlock {
+                block,
+                links: Vec::new(),
+            });
         }
         let cids: Vec<Cid> = batch.iter().map(|new| *new.block.cid()).collect();
         repo.blocks().put(batch).await?;
@@ -175,7 +218,11 @@ async fn compactions(repo: &Repo, first: u64) -> Result<(), Fail> {
 
 /// A change of the files tree.
 enum Change {
-    Write { path: String, offset: u64, bytes: Vec<u8> },
+    Write {
+        path: String,
+        offset: u64,
+        bytes: Vec<u8>,
+    },
     Mkdir(String),
     Cp(String, String),
     Mv(String, String),
@@ -184,12 +231,28 @@ enum Change {
 
 /// The change with a number, in a directory with the content `tree`. Deterministic.
 fn change(tree: &Tree, folder: &str, number: u64) -> Change {
-    let files: Vec<&String> = tree.iter().filter(|(_, bytes)| bytes.is_some()).map(|(path, _)| path).collect();
-    let picked = |at: u64| files.get(at as usize % files.len().max(1)).map(|path| (*path).clone());
+    let files: Vec<&String> = tree
+        .iter()
+        .filter(|(_, bytes)| bytes.is_some())
+        .map(|(path, _)| path)
+        .collect();
+    let picked = |at: u64| {
+        files
+            .get(at as usize % files.len().max(1))
+            .map(|path| (*path).clone())
+    };
     let bytes = noise(number, 1 + (number * 7919 % 90_000) as usize);
-    let fresh = Change::Write { path: format!("{folder}/d{}/f{}", number % 4, number % 10), offset: 0, bytes };
+    let fresh = Change::Write {
+        path: format!("{folder}/d{}/f{}", number % 4, number % 10),
+        offset: 0,
+        bytes,
+    };
     match (number % 6, picked(number / 3)) {
-        (1, Some(path)) => Change::Write { path, offset: number * 31 % 50_000, bytes: noise(number, 3_000) },
+        (1, Some(path)) => Change::Write {
+            path,
+            offset: number * 31 % 50_000,
+            bytes: noise(number, 3_000),
+        },
         (2, _) => Change::Mkdir(format!("{folder}/e{}/{number}", number % 5)),
         (3, Some(path)) => Change::Cp(path, format!("{folder}/c{number}")),
         (4, Some(path)) => Change::Mv(path, format!("{folder}/m{number}")),
@@ -201,10 +264,21 @@ fn change(tree: &Tree, folder: &str, number: u64) -> Change {
 /// Applies a change to the expected tree.
 fn apply(tree: &mut Tree, change: Change) {
     match change {
-        Change::Write { path, offset, bytes } => {
-            let file = tree.entry(path.clone()).or_insert(None).get_or_insert_default();
+        Change::Write {
+            path,
+            offset,
+            bytes,
+        } => {
+            let file = tree
+                .entry(path.clone())
+                .or_insert(None)
+                .get_or_insert_default();
             // A write at offset 0 with truncation replaces the file.
-            let mut new = if offset == 0 { Vec::new() } else { std::mem::take(file) };
+            let mut new = if offset == 0 {
+                Vec::new()
+            } else {
+                std::mem::take(file)
+            };
             let (start, end) = (offset as usize, offset as usize + bytes.len());
             new.resize(new.len().max(end), 0);
             new[start..end].copy_from_slice(&bytes);
@@ -247,15 +321,40 @@ async fn changes(content: &Content, run: u64) -> Result<(), Fail> {
         say(&format!("begin-change {run} {number}"));
         let change = change(&tree, &folder, number);
         match &change {
-            Change::Write { path: to, offset, bytes } => {
+            Change::Write {
+                path: to,
+                offset,
+                bytes,
+            } => {
                 let (offset, truncate) = (*offset, *offset == 0);
-                let options = WriteOptions { offset, truncate, create: true, parents: true, ..WriteOptions::default() };
-                files.write(&path(to)?, &options, pieces(bytes), true).await?;
+                let options = WriteOptions {
+                    offset,
+                    truncate,
+                    create: true,
+                    parents: true,
+                    ..WriteOptions::default()
+                };
+                files
+                    .write(&path(to)?, &options, pieces(bytes), true)
+                    .await?;
             }
             Change::Mkdir(to) => {
-                files.mkdir(&path(to)?, &DirOptions { parents: true, ..DirOptions::default() }, true).await?;
+                files
+                    .mkdir(
+                        &path(to)?,
+                        &DirOptions {
+                            parents: true,
+                            ..DirOptions::default()
+                        },
+                        true,
+                    )
+                    .await?;
             }
-            Change::Cp(from, to) => files.cp(from, &path(to)?, &CpOptions::default(), true).await?,
+            Change::Cp(from, to) => {
+                files
+                    .cp(from, &path(to)?, &CpOptions::default(), true)
+                    .await?
+            }
             Change::Mv(from, to) => files.mv(&path(from)?, &path(to)?, true).await?,
             Change::Rm(from) => {
                 let failures = files.rm(std::slice::from_ref(from), false, false).await?;
@@ -287,7 +386,12 @@ pub struct Known {
 impl Known {
     /// Reads an acknowledgement; false when it is not one of this workload.
     pub fn read(&mut self, words: &[&str]) -> bool {
-        let number = |at: usize| words.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
+        let number = |at: usize| {
+            words
+                .get(at)
+                .and_then(|word| word.parse::<u64>().ok())
+                .unwrap_or(0)
+        };
         match words {
             ["add", cid, _] => {
                 self.adds.insert((*cid).to_owned(), number(2));
@@ -302,7 +406,8 @@ impl Known {
                 self.update = Some(((*from).to_owned(), (*to).to_owned()));
             }
             ["update", from, to] => {
-                self.pins.extend([((*from).to_owned(), false), ((*to).to_owned(), true)]);
+                self.pins
+                    .extend([((*from).to_owned(), false), ((*to).to_owned(), true)]);
                 self.update = None;
             }
             ["begin-change", ..] => self.runs.entry(number(1)).or_default().1 = true,
@@ -317,8 +422,16 @@ impl Known {
 
     /// A summary for the user.
     pub fn summary(&self) -> String {
-        let changes: u64 = self.runs.values().map(|(acknowledged, _)| acknowledged).sum();
-        format!("{} adds, {} pins, {changes} changes of files", self.adds.len(), self.pins.len())
+        let changes: u64 = self
+            .runs
+            .values()
+            .map(|(acknowledged, _)| acknowledged)
+            .sum();
+        format!(
+            "{} adds, {} pins, {changes} changes of files",
+            self.adds.len(),
+            self.pins.len()
+        )
     }
 
     /// Compares the repo with the acknowledgements; returns the differences.
@@ -328,18 +441,26 @@ impl Known {
         for (text, seed) in &self.adds {
             match read(&content, text.parse()?).await {
                 Ok(tree) if tree == added(*seed) => {}
-                Ok(tree) => lost.push(format!("add {text}: {} entries, or other bytes than were added", tree.len())),
+                Ok(tree) => lost.push(format!(
+                    "add {text}: {} entries, or other bytes than were added",
+                    tree.len()
+                )),
                 Err(error) => lost.push(format!("add {text}: {error}")),
             }
         }
         for (text, there) in &self.pins {
             if repo.pins().get(&text.parse()?)?.is_some() != *there {
-                lost.push(format!("pin {text}: should {}be there", if *there { "" } else { "not " }));
+                lost.push(format!(
+                    "pin {text}: should {}be there",
+                    if *there { "" } else { "not " }
+                ));
             }
         }
         // A pin whose update was interrupted is at one of the two roots.
         if let Some((from, to)) = &self.update {
-            let at = |text: &String| -> Result<bool, Fail> { Ok(repo.pins().get(&text.parse()?)?.is_some()) };
+            let at = |text: &String| -> Result<bool, Fail> {
+                Ok(repo.pins().get(&text.parse()?)?.is_some())
+            };
             let (from, to) = (at(from)?, at(to)?);
             if from == to {
                 lost.push(format!(
@@ -353,7 +474,12 @@ impl Known {
                 lost.push(format!("block {text}: it was removed and is there"));
             }
         }
-        lost.extend(repo.blocks().damage().iter().map(|damage| format!("{damage:?}")));
+        lost.extend(
+            repo.blocks()
+                .damage()
+                .iter()
+                .map(|damage| format!("{damage:?}")),
+        );
         if self.runs.is_empty() {
             return Ok(lost);
         }
@@ -380,7 +506,10 @@ impl Known {
                 fine = here == tree;
             }
             if !fine {
-                lost.push(format!("files of run {run}: {} entries, neither before nor after a change", here.len()));
+                lost.push(format!(
+                    "files of run {run}: {} entries, neither before nor after a change",
+                    here.len()
+                ));
             }
         }
         Ok(lost)
@@ -402,7 +531,10 @@ async fn read(content: &Content, root: Cid) -> Result<Tree, Fail> {
                 out.insert(file.clone(), Some(Vec::new()));
             }
             TreeEvent::Data(bytes) => {
-                let all = out.get_mut(&file).and_then(Option::as_mut).ok_or("bytes without a file")?;
+                let all = out
+                    .get_mut(&file)
+                    .and_then(Option::as_mut)
+                    .ok_or("bytes without a file")?;
                 all.extend_from_slice(&bytes);
             }
             TreeEvent::Symlink { .. } => return Err("nobody made a symbolic link".into()),

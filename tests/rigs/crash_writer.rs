@@ -31,8 +31,7 @@ const BLOCK_WRITERS: u64 = 3;
 
 #[tokio::main]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let usage =
-        "usage: crash_writer write REPO | crash_writer content REPO | crash_writer check REPO < ACKNOWLEDGEMENTS";
+    let usage = "usage: crash_writer write REPO | crash_writer content REPO | crash_writer check REPO < ACKNOWLEDGEMENTS";
     match arguments {
         ["write", repo] => write(Path::new(repo)).await,
         ["content", repo] => {
@@ -55,11 +54,16 @@ fn entry(index: u64, term: u64) -> Bytes {
 }
 
 fn number(bytes: &[u8]) -> u64 {
-    std::str::from_utf8(bytes).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+    std::str::from_utf8(bytes)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0)
 }
 
 fn last_number(kv: &Arc<dyn Kv>, table: &str) -> Result<u64, Fail> {
-    Ok(kv.last(table)?.map_or(0, |(key, _)| u64::from_be_bytes(key.try_into().unwrap_or_default())))
+    Ok(kv.last(table)?.map_or(0, |(key, _)| {
+        u64::from_be_bytes(key.try_into().unwrap_or_default())
+    }))
 }
 
 /// The number of this run.
@@ -111,7 +115,10 @@ async fn blocks(repo: Repo, first: u64) -> Result<(), Fail> {
             let length = 1 + (seed * 7919 % 60_000) as usize;
             let block = Block::new(Codec::Raw, Hash::Sha2_256, noise(seed, length))?;
             cids.push(*block.cid());
-            batch.push(NewBlock { block, links: Vec::new() });
+            batch.push(NewBlock {
+                block,
+                links: Vec::new(),
+            });
         }
         repo.blocks().put(batch).await?;
         repo.blocks().sync().await?;
@@ -140,8 +147,16 @@ async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
         next = tokio::task::spawn_blocking(move || -> Result<u64, Fail> {
             for step in 0..20 {
                 let mut batch = Batch::new();
-                batch.put("applied", (next + step).to_be_bytes().to_vec(), run.to_be_bytes().to_vec());
-                batch.put("mirror", (next + step).to_be_bytes().to_vec(), noise(next + step, 200));
+                batch.put(
+                    "applied",
+                    (next + step).to_be_bytes().to_vec(),
+                    run.to_be_bytes().to_vec(),
+                );
+                batch.put(
+                    "mirror",
+                    (next + step).to_be_bytes().to_vec(),
+                    noise(next + step, 200),
+                );
                 writer.commit(batch, Durability::Lazy)?;
             }
             writer.sync()?;
@@ -154,8 +169,14 @@ async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
 }
 
 /// Appends to the write-ahead log concurrently, stores votes, truncates the tail and purges the head.
-async fn entries(wal: ipfs_kit::store::Wal, recovered: ipfs_kit::store::Recovered) -> Result<(), Fail> {
-    let mut next = recovered.last.or(recovered.purged.as_ref().map(|(index, _)| *index)).map_or(1, |last| last + 1);
+async fn entries(
+    wal: ipfs_kit::store::Wal,
+    recovered: ipfs_kit::store::Recovered,
+) -> Result<(), Fail> {
+    let mut next = recovered
+        .last
+        .or(recovered.purged.as_ref().map(|(index, _)| *index))
+        .map_or(1, |last| last + 1);
     let mut floor = recovered.purged.as_ref().map_or(0, |(index, _)| *index);
     let mut term = recovered.vote.as_deref().map_or(0, number);
     let (done, mut acknowledged) = mpsc::channel::<Result<(u64, u64, u64), String>>(256);
@@ -173,15 +194,20 @@ async fn entries(wal: ipfs_kit::store::Wal, recovered: ipfs_kit::store::Recovere
         let mut under_way = 0;
         let mut last = next - 1;
         for _ in 0..120 {
-            let batch: Vec<(u64, Bytes)> =
-                (next..next + 1 + next % 5).map(|index| (index, entry(index, term))).collect();
+            let batch: Vec<(u64, Bytes)> = (next..next + 1 + next % 5)
+                .map(|index| (index, entry(index, term)))
+                .collect();
             let (first, to) = (next, next + batch.len() as u64 - 1);
             next = to + 1;
             let done = done.clone();
             wal.append(
                 batch,
                 Box::new(move |result| {
-                    let _ = done.try_send(result.map(|()| (first, to, term)).map_err(|error| error.to_string()));
+                    let _ = done.try_send(
+                        result
+                            .map(|()| (first, to, term))
+                            .map_err(|error| error.to_string()),
+                    );
                 }),
             );
             under_way += 1;
@@ -198,12 +224,15 @@ async fn entries(wal: ipfs_kit::store::Wal, recovered: ipfs_kit::store::Recovere
         if last > floor + 2000 {
             floor = last - 500;
             say(&format!("begin-purge {floor}"));
-            wal.purge_upto(floor, floor.to_string().into_bytes()).await?;
+            wal.purge_upto(floor, floor.to_string().into_bytes())
+                .await?;
         }
     }
 }
 
-async fn acknowledge(done: &mut mpsc::Receiver<Result<(u64, u64, u64), String>>) -> Result<u64, Fail> {
+async fn acknowledge(
+    done: &mut mpsc::Receiver<Result<(u64, u64, u64), String>>,
+) -> Result<u64, Fail> {
     let (first, last, term) = done.recv().await.ok_or("the log's thread is gone")??;
     for index in first..=last {
         say(&format!("entry {index} {term}"));
@@ -229,7 +258,12 @@ fn read_acknowledgements() -> Acknowledged {
         if known.content.read(&words) {
             continue;
         }
-        let value = |at: usize| words.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
+        let value = |at: usize| {
+            words
+                .get(at)
+                .and_then(|word| word.parse::<u64>().ok())
+                .unwrap_or(0)
+        };
         match words.first().copied() {
             Some("block") => _ = known.blocks.insert(words[1].to_owned()),
             Some("entry") => _ = known.entries.insert(value(1), value(2)),
@@ -253,15 +287,25 @@ async fn check(dir: &Path) -> Result<(), Fail> {
         let cid: Cid = text.parse()?;
         let found = repo.blocks().get(&cid).await;
         if !matches!(&found, Ok(Some(data)) if Block::verify(cid, data.clone()).is_ok()) {
-            lost.push(format!("block {cid}: {:?}", found.map(|data| data.map(|bytes| bytes.len()))));
+            lost.push(format!(
+                "block {cid}: {:?}",
+                found.map(|data| data.map(|bytes| bytes.len()))
+            ));
         }
     }
     lost.extend(known.content.lost(&repo).await?);
     let (wal, recovered) = repo.open_wal(WAL)?;
     if recovered.vote.as_deref().map_or(0, number) < known.vote {
-        lost.push(format!("vote {}: the log holds {:?}", known.vote, recovered.vote.as_deref().map(number)));
+        lost.push(format!(
+            "vote {}: the log holds {:?}",
+            known.vote,
+            recovered.vote.as_deref().map(number)
+        ));
     }
-    let (first, last) = (known.entries.keys().next().copied(), known.entries.keys().last().copied());
+    let (first, last) = (
+        known.entries.keys().next().copied(),
+        known.entries.keys().last().copied(),
+    );
     if let (Some(first), Some(last)) = (first, last) {
         let mut at = first;
         let mut held = BTreeMap::new();
@@ -269,7 +313,10 @@ async fn check(dir: &Path) -> Result<(), Fail> {
             let part = match wal.read(at, last + 1, 1 << 20).await {
                 Ok(part) if !part.is_empty() => part,
                 other => {
-                    lost.push(format!("entries from {at} on: {:?}", other.map(|part| part.len())));
+                    lost.push(format!(
+                        "entries from {at} on: {:?}",
+                        other.map(|part| part.len())
+                    ));
                     break;
                 }
             };
@@ -294,7 +341,10 @@ async fn check(dir: &Path) -> Result<(), Fail> {
             *value != noise(key, 200)
         })
     {
-        lost.push(format!("state: {} mirrored of {applied} applied; a batch was torn", whole.len()));
+        lost.push(format!(
+            "state: {} mirrored of {applied} applied; a batch was torn",
+            whole.len()
+        ));
     }
     if last_number(repo.state(), "rig-runs")? < known.run {
         lost.push(format!("run {}", known.run));
@@ -312,5 +362,9 @@ async fn check(dir: &Path) -> Result<(), Fail> {
         known.content.summary(),
         lost.len()
     );
-    if lost.is_empty() { Ok(()) } else { Err(format!("{} acknowledged writes are lost", lost.len()).into()) }
+    if lost.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{} acknowledged writes are lost", lost.len()).into())
+    }
 }

@@ -22,7 +22,11 @@ use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_PAUSE, Worker, lock};
 const PINS_WAIT_MS: u32 = 10_000;
 const SETTINGS_WAIT_MS: u32 = 20_000;
 const ROSTER: &str = "/ipfs-kit/roster/1.0.0";
-const CALLS: &[&str] = &["/ipfs-kit/cluster/1.4.0", "/ipfs-kit/cluster/1.3.0", rpc::PROTOCOL_1_1];
+const CALLS: &[&str] = &[
+    "/ipfs-kit/cluster/1.4.0",
+    "/ipfs-kit/cluster/1.3.0",
+    rpc::PROTOCOL_1_1,
+];
 /// The size that it reports for every input.
 const INPUT_BYTES: u64 = 1 << 20;
 
@@ -50,7 +54,13 @@ impl Worker {
     pub(super) async fn do_duties(&self, net: &Net) {
         tokio::join!(
             self.answer_calls(net),
-            self.call(net, RpcRequest::Hello { addrs: Vec::new(), storage_id: self.storage_id }),
+            self.call(
+                net,
+                RpcRequest::Hello {
+                    addrs: Vec::new(),
+                    storage_id: self.storage_id
+                }
+            ),
             self.subscribe(net),
             self.keep_roster(net),
             self.poll_pins(net),
@@ -66,13 +76,16 @@ impl Worker {
     }
 
     async fn answer(&self, mut stream: Stream) -> Result<(), Fail> {
-        let read: Option<CallWithLevel<MasterCall>> = frame::read(&mut stream, rpc::MAX_CALL_BYTES).await?;
+        let read: Option<CallWithLevel<MasterCall>> =
+            frame::read(&mut stream, rpc::MAX_CALL_BYTES).await?;
         let response = match read.ok_or("the stream ended early")?.call.ask {
             MasterRequest::Elected(leader) => {
                 self.leader.send_replace(leader);
                 json!("done")
             }
-            MasterRequest::Worker { sizes } => json!({ "worker": { "sizes": vec![INPUT_BYTES; sizes.len()] } }),
+            MasterRequest::Worker { sizes } => {
+                json!({ "worker": { "sizes": vec![INPUT_BYTES; sizes.len()] } })
+            }
         };
 
         self.fleet.counts().messages += 2;
@@ -81,8 +94,13 @@ impl Worker {
     }
 
     async fn call(&self, net: &Net, ask: RpcRequest) -> Option<RpcResponse> {
-        let call = Call { certificate: Some(self.admission.certificate.clone()), ask };
-        let response = rpc::call(net, self.leader(), &call, CALL_TIMEOUT).await.ok();
+        let call = Call {
+            certificate: Some(self.admission.certificate.clone()),
+            ask,
+        };
+        let response = rpc::call(net, self.leader(), &call, CALL_TIMEOUT)
+            .await
+            .ok();
         self.fleet.counts().messages += 2;
         if response.is_none() {
             sleep(RETRY_PAUSE).await;
@@ -95,10 +113,17 @@ impl Worker {
         let peer = net.local_peer();
         let receipts = topics::receipts_topic(cluster);
         let refusals = format!("ipfs-kit/{cluster}/refusals/{peer}");
-        let names = [topics::tasks_topic(cluster), format!("{receipts}/{peer}"), receipts, refusals];
+        let names = [
+            topics::tasks_topic(cluster),
+            format!("{receipts}/{peer}"),
+            receipts,
+            refusals,
+        ];
 
         let read = |topic: String| async move {
-            let Ok(mut messages) = net.gossip().subscribe(&topic, 64).await else { return };
+            let Ok(mut messages) = net.gossip().subscribe(&topic, 64).await else {
+                return;
+            };
             while let Some(message) = messages.recv().await {
                 message.accept();
             }
@@ -109,7 +134,11 @@ impl Worker {
     /// Ends if the leader's release has no roster.
     async fn keep_roster(&self, net: &Net) {
         loop {
-            match net.streams().open(self.leader(), &[ROSTER], Class::Control).await {
+            match net
+                .streams()
+                .open(self.leader(), &[ROSTER], Class::Control)
+                .await
+            {
                 Ok((_, stream)) => drop(self.follow_roster(stream).await),
                 Err(NetError::Unsupported { .. }) => return,
                 Err(_) => {}
@@ -119,8 +148,18 @@ impl Worker {
     }
 
     async fn follow_roster(&self, mut stream: Stream) -> Result<(), Fail> {
-        frame::write(&mut stream, &RosterOpening { certificate: &self.admission.certificate, digest: [0; 32] }).await?;
-        while frame::read_bytes(&mut stream, rpc::MAX_ANSWER_BYTES).await?.is_some() {
+        frame::write(
+            &mut stream,
+            &RosterOpening {
+                certificate: &self.admission.certificate,
+                digest: [0; 32],
+            },
+        )
+        .await?;
+        while frame::read_bytes(&mut stream, rpc::MAX_ANSWER_BYTES)
+            .await?
+            .is_some()
+        {
             self.fleet.counts().messages += 1;
         }
         Ok(())
@@ -128,11 +167,24 @@ impl Worker {
 
     /// Reads the pins of its groups, and reports them as copied.
     async fn poll_pins(&self, net: &Net) {
-        let resources = Resources { disk_free: 1 << 40, disk_total: 1 << 40, cores: 2, ..Resources::default() };
-        let mut report = Box::new(ReplicaReport { resources, ..ReplicaReport::default() });
+        let resources = Resources {
+            disk_free: 1 << 40,
+            disk_total: 1 << 40,
+            cores: 2,
+            ..Resources::default()
+        };
+        let mut report = Box::new(ReplicaReport {
+            resources,
+            ..ReplicaReport::default()
+        });
         loop {
-            let request = RpcRequest::Replicas { report: report.clone(), wait_ms: PINS_WAIT_MS };
-            let Some(RpcResponse::Replicas(held)) = self.call(net, request).await else { continue };
+            let request = RpcRequest::Replicas {
+                report: report.clone(),
+                wait_ms: PINS_WAIT_MS,
+            };
+            let Some(RpcResponse::Replicas(held)) = self.call(net, request).await else {
+                continue;
+            };
 
             let mut copied = Vec::new();
             for group in held.groups {
@@ -149,8 +201,14 @@ impl Worker {
     async fn copy_group(&self, net: &Net, group: Group) -> bool {
         let mut after = None;
         loop {
-            let request = RpcRequest::Pins { group: Some(group), since: 0, after };
-            let Some(RpcResponse::Pins(page)) = self.call(net, request).await else { return false };
+            let request = RpcRequest::Pins {
+                group: Some(group),
+                since: 0,
+                after,
+            };
+            let Some(RpcResponse::Pins(page)) = self.call(net, request).await else {
+                return false;
+            };
 
             lock(&self.stored).extend(page.pins.into_iter().map(|(_, cid)| cid));
             after = page.next;
@@ -163,7 +221,10 @@ impl Worker {
     async fn poll_settings(&self, net: &Net) {
         let mut known = None;
         loop {
-            let request = RpcRequest::MemberValues { known, wait_ms: SETTINGS_WAIT_MS };
+            let request = RpcRequest::MemberValues {
+                known,
+                wait_ms: SETTINGS_WAIT_MS,
+            };
             if let Some(RpcResponse::MemberValues(values)) = self.call(net, request).await {
                 known = Some(values.revision);
             }

@@ -100,7 +100,10 @@ struct CallWithLevel<C> {
 
 impl Fleet {
     pub fn new(options: Options) -> Arc<Self> {
-        Arc::new(Fleet { options, ..Fleet::default() })
+        Arc::new(Fleet {
+            options,
+            ..Fleet::default()
+        })
     }
 
     pub fn counts(&self) -> MutexGuard<'_, Counts> {
@@ -108,7 +111,12 @@ impl Fleet {
     }
 
     /// Adds workers until there are `wanted`.
-    pub async fn grow(self: &Arc<Self>, address: &str, token: &str, wanted: usize) -> Result<(), Fail> {
+    pub async fn grow(
+        self: &Arc<Self>,
+        address: &str,
+        token: &str,
+        wanted: usize,
+    ) -> Result<(), Fail> {
         let address: Multiaddr = address.parse()?;
         let token: Token = token.parse()?;
         let present = self.counts().workers;
@@ -129,7 +137,12 @@ impl Fleet {
         let net = start_net(&key, &tasks).await?;
 
         let peer_key = key.public().encode_protobuf();
-        let request = JoinRequest { role: Role::Worker, storage_id, peer_key, addrs: Vec::new() };
+        let request = JoinRequest {
+            role: Role::Worker,
+            storage_id,
+            peer_key,
+            addrs: Vec::new(),
+        };
         let mut tries = 1;
         let (master, admission) = loop {
             match timeout(CALL_TIMEOUT, admit(&net, address, token, &request)).await {
@@ -157,7 +170,11 @@ impl Fleet {
 }
 
 async fn start_net(key: &Keypair, tasks: &Tasks) -> Result<Net, Fail> {
-    let options = NetOptions { listen: Vec::new(), kad_server: false, ..NetOptions::new(key.clone()) };
+    let options = NetOptions {
+        listen: Vec::new(),
+        kad_server: false,
+        ..NetOptions::new(key.clone())
+    };
     Ok(Net::start(options, Arc::new(MemoryDhtStore::default()), tasks).await?)
 }
 
@@ -168,15 +185,32 @@ async fn admit(
     request: &JoinRequest,
 ) -> Result<(PeerId, Admission), Fail> {
     let master = net.peers().connect(address.clone()).await?;
-    let (_, mut stream) = net.streams().open(master, &[rpc::PROTOCOL_1_1], Class::Control).await?;
+    let (_, mut stream) = net
+        .streams()
+        .open(master, &[rpc::PROTOCOL_1_1], Class::Control)
+        .await?;
 
-    let call = Call { certificate: None, ask: RpcRequest::Join(request.clone()) };
-    frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?;
+    let call = Call {
+        certificate: None,
+        ask: RpcRequest::Join(request.clone()),
+    };
+    frame::write(
+        &mut stream,
+        &CallWithLevel {
+            level: FEATURE_LEVEL,
+            call,
+        },
+    )
+    .await?;
     let RpcResponse::Challenge { nonce, .. } = rpc::read_answer(&mut stream, master).await? else {
         return Err("the address is not that of a master".into());
     };
 
-    frame::write(&mut stream, &token.prove(&net.local_peer(), &request.storage_id, &nonce)).await?;
+    frame::write(
+        &mut stream,
+        &token.prove(&net.local_peer(), &request.storage_id, &nonce),
+    )
+    .await?;
     let RpcResponse::Admitted(admission) = rpc::read_answer(&mut stream, master).await? else {
         return Err("the master has not admitted the worker".into());
     };
@@ -199,7 +233,9 @@ impl Worker {
             sleep(RETRY_PAUSE).await;
             tasks = self.fleet.tasks.child();
             // Its session is then missing from the counts.
-            let Ok(restarted) = start_net(&self.key, &tasks).await else { return };
+            let Ok(restarted) = start_net(&self.key, &tasks).await else {
+                return;
+            };
             net = restarted;
         }
     }

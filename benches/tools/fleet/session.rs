@@ -28,7 +28,10 @@ const PREFETCHES: &str = "#ipfs-kit.prefetch";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT: Duration = Duration::from_millis(2 * wire::BEAT_MS + 500);
 const MAX_ACK_TIMEOUT: Duration = Duration::from_secs(7);
-const RETRY: Backoff = Backoff { base: Duration::from_millis(250), max: Duration::from_secs(4) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(250),
+    max: Duration::from_secs(4),
+};
 
 type Attempt = (TaskId, Fence);
 
@@ -44,7 +47,11 @@ struct Attempts {
 
 impl Attempts {
     fn list(&self) -> Vec<Attempt> {
-        self.running.keys().chain(self.outbox.values().map(|(attempt, _)| attempt)).copied().collect()
+        self.running
+            .keys()
+            .chain(self.outbox.values().map(|(attempt, _)| attempt))
+            .copied()
+            .collect()
     }
 }
 
@@ -78,7 +85,13 @@ impl Worker {
                         failures = 0;
                     }
                 }
-                Ok(Ok((_, Some(ToWorker::Redirect { leader: Some(leader), .. })))) => {
+                Ok(Ok((
+                    _,
+                    Some(ToWorker::Redirect {
+                        leader: Some(leader),
+                        ..
+                    }),
+                ))) => {
                     self.leader.send_replace(leader);
                     failures = 0;
                 }
@@ -90,7 +103,11 @@ impl Worker {
         }
     }
 
-    async fn open(&self, net: &Net, running: Vec<Attempt>) -> Result<(Stream, Option<ToWorker>), Fail> {
+    async fn open(
+        &self,
+        net: &Net,
+        running: Vec<Attempt>,
+    ) -> Result<(Stream, Option<ToWorker>), Fail> {
         let hello = ToLeader::Hello {
             certificate: Box::new(self.admission.certificate.clone()),
             storage_id: self.storage_id,
@@ -100,17 +117,27 @@ impl Worker {
             running,
         };
 
-        let (_, mut stream) = net.streams().open(self.leader(), &[wire::PROTOCOL], Class::Control).await?;
+        let (_, mut stream) = net
+            .streams()
+            .open(self.leader(), &[wire::PROTOCOL], Class::Control)
+            .await?;
         frame::write(&mut stream, &hello).await?;
         let response = frame::read(&mut stream, wire::MAX_FRAME_BYTES).await?;
         Ok((stream, response))
     }
 
     /// Holds a session until the leader ends it or acknowledges no heartbeat.
-    async fn serve<'a>(&'a self, stream: Stream, attempts: &mut Attempts, open: &mut Option<Open<'a>>) -> Option<()> {
+    async fn serve<'a>(
+        &'a self,
+        stream: Stream,
+        attempts: &mut Attempts,
+        open: &mut Option<Open<'a>>,
+    ) -> Option<()> {
         let (reader, mut writer) = stream.split();
         let mut downs = pin!(stream::unfold(reader, |mut reader| async move {
-            let down: ToWorker = frame::read(&mut reader, wire::MAX_FRAME_BYTES).await.ok()??;
+            let down: ToWorker = frame::read(&mut reader, wire::MAX_FRAME_BYTES)
+                .await
+                .ok()??;
             Some((down, reader))
         }));
         for (_, outcome) in attempts.outbox.values() {
@@ -119,8 +146,10 @@ impl Worker {
 
         let mut beats = interval(Duration::from_millis(wire::BEAT_MS));
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let ack_timeout =
-            || MAX_ACK_TIMEOUT.min(ACK_TIMEOUT + Duration::from_millis(self.fleet.counts().workers as u64));
+        let ack_timeout = || {
+            MAX_ACK_TIMEOUT
+                .min(ACK_TIMEOUT + Duration::from_millis(self.fleet.counts().workers as u64))
+        };
         let mut silence = pin!(sleep(ack_timeout()));
         let mut seq = 0;
         loop {
@@ -159,7 +188,8 @@ impl Worker {
                 counts.queries += 1;
                 counts.held += usize::from(held);
                 *counts.by_input.entry(cid).or_default() += 1;
-                return (held || !self.fleet.options.only_holders_answer).then_some(ToLeader::Holds { query, held });
+                return (held || !self.fleet.options.only_holders_answer)
+                    .then_some(ToLeader::Holds { query, held });
             }
             ToWorker::Assign { task, fence, spec } if !attempts.list().contains(&(task, fence)) => {
                 counts.attempts += 1;
@@ -177,7 +207,12 @@ impl Worker {
     }
 
     fn begin(&self, attempt: Attempt, spec: TaskSpec, attempts: &mut Attempts) {
-        let duration = Duration::from_millis(spec.params.get("ms").and_then(|ms| ms.parse().ok()).unwrap_or(0));
+        let duration = Duration::from_millis(
+            spec.params
+                .get("ms")
+                .and_then(|ms| ms.parse().ok())
+                .unwrap_or(0),
+        );
         let slots = attempts.slots.clone();
         let mut is_paused = self.fleet.is_paused.subscribe();
 
@@ -192,13 +227,23 @@ impl Worker {
         attempts.running.insert(attempt, handle);
     }
 
-    fn complete(&self, attempt @ (task, fence): Attempt, spec: &TaskSpec, attempts: &mut Attempts) -> ToLeader {
+    fn complete(
+        &self,
+        attempt @ (task, fence): Attempt,
+        spec: &TaskSpec,
+        attempts: &mut Attempts,
+    ) -> ToLeader {
         let result = spec.params.get("result").and_then(|cid| cid.parse().ok());
         lock(&self.stored).extend([spec.input, result].into_iter().flatten());
 
         attempts.last_seq += 1;
         let seq = attempts.last_seq;
-        let message = ToLeader::Complete { seq, task, fence, outcome: Outcome::Success { result, bytes: 0 } };
+        let message = ToLeader::Complete {
+            seq,
+            task,
+            fence,
+            outcome: Outcome::Success { result, bytes: 0 },
+        };
         attempts.running.remove(&attempt);
         attempts.outbox.insert(seq, (attempt, message.clone()));
         message

@@ -27,7 +27,8 @@ pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 /// `OPEN_MAX`: setrlimit(2) may refuse more, even without a hard limit.
 pub(crate) const MAX_OPEN_FILES: Option<u64> = Some(10_240);
 
-const NO_PROGRAMS: &str = "macOS cannot enforce the sandbox or the limits of a task's program; use a worker on Linux";
+const NO_PROGRAMS: &str =
+    "macOS cannot enforce the sandbox or the limits of a task's program; use a worker on Linux";
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// macOS has no `fadvise`, so the pages stay until the kernel evicts them.
@@ -40,7 +41,10 @@ pub(crate) fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix:
 }
 
 pub(crate) fn short_path(_folder: &File) -> io::Result<PathBuf> {
-    Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is too long for a socket on macOS; use a shorter one"))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidInput,
+        "the path is too long for a socket on macOS; use a shorter one",
+    ))
 }
 
 pub(crate) fn limit_retransmissions(_socket: SockRef<'_>, _timeout: Duration) -> io::Result<()> {
@@ -48,17 +52,31 @@ pub(crate) fn limit_retransmissions(_socket: SockRef<'_>, _timeout: Duration) ->
 }
 
 pub(crate) async fn default_router() -> Option<Ipv4Addr> {
-    let route = tokio::process::Command::new("/sbin/route").args(["-n", "get", "default"]).output().await;
-    let route = route.inspect_err(|error| tracing::warn!(%error, "cannot run /sbin/route to find the router")).ok()?;
+    let route = tokio::process::Command::new("/sbin/route")
+        .args(["-n", "get", "default"])
+        .output()
+        .await;
+    let route = route
+        .inspect_err(|error| tracing::warn!(%error, "cannot run /sbin/route to find the router"))
+        .ok()?;
 
     let text = String::from_utf8_lossy(&route.stdout);
-    text.lines().find_map(|line| line.trim().strip_prefix("gateway:")?.trim().parse().ok())
+    text.lines()
+        .find_map(|line| line.trim().strip_prefix("gateway:")?.trim().parse().ok())
 }
 
 pub(crate) fn memory() -> Memory {
-    let Some(mut system) = measured(System::new()) else { return Memory { total: 0, available: 0 } };
+    let Some(mut system) = measured(System::new()) else {
+        return Memory {
+            total: 0,
+            available: 0,
+        };
+    };
     system.refresh_memory();
-    Memory { total: system.total_memory(), available: system.available_memory() }
+    Memory {
+        total: system.total_memory(),
+        available: system.available_memory(),
+    }
 }
 
 pub(crate) fn load() -> f64 {
@@ -79,13 +97,18 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 }
 
 fn measured<T>(result: Result<T, sysinfo::Error>) -> Option<T> {
-    result.inspect_err(|error| tracing::warn!(%error, "cannot measure memory or load")).ok()
+    result
+        .inspect_err(|error| tracing::warn!(%error, "cannot measure memory or load"))
+        .ok()
 }
 
 /// `sigaction` needs unsafe code. A child inherits an ignored signal, and so survives it.
 pub(crate) fn ignores_hangup() -> bool {
-    let child = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
-    let child = child.inspect_err(|error| tracing::warn!(%error, "cannot run /bin/sh to detect nohup"));
+    let child = Command::new("/bin/sh")
+        .args(["-c", "kill -HUP $$"])
+        .status();
+    let child =
+        child.inspect_err(|error| tracing::warn!(%error, "cannot run /bin/sh to detect nohup"));
     child.is_ok_and(|status| status.success())
 }
 
@@ -99,7 +122,10 @@ pub(crate) fn terminate_with_parent() -> io::Result<()> {
         }
         kill_process(getpid(), Signal::TERM)
     };
-    thread::Builder::new().name("parent-watch".into()).spawn(watch).map(drop)
+    thread::Builder::new()
+        .name("parent-watch".into())
+        .spawn(watch)
+        .map(drop)
 }
 
 /// No process can adopt orphans here, so a program's children could outlive its attempt.

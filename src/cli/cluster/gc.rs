@@ -22,19 +22,40 @@ pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
     let reply = with_waiting_line(context, "the members' collections", collecting).await?;
 
     let names = Names::read(client).await;
-    context.show(&reply, || names.annotate(&reply.members.iter().map(line).collect::<Vec<_>>().join("\n")))?;
+    context.show(&reply, || {
+        names.annotate(
+            &reply
+                .members
+                .iter()
+                .map(line)
+                .collect::<Vec<_>>()
+                .join("\n"),
+        )
+    })?;
     if reply.failed.is_empty() {
         return Ok(());
     }
 
     let all = reply.members.len() + reply.failed.len();
-    let mut message = format!("failed to collect garbage on {} of {all} members:", reply.failed.len());
+    let mut message = format!(
+        "failed to collect garbage on {} of {all} members:",
+        reply.failed.len()
+    );
     for member in &reply.failed {
-        message.push_str(&format!("\n  {}: {}", names.annotate(&member.peer), printable(&member.error)));
+        message.push_str(&format!(
+            "\n  {}: {}",
+            names.annotate(&member.peer),
+            printable(&member.error)
+        ));
     }
     Err(Failure::new(message))
 }
 
 fn line(member: &CollectedMember) -> String {
-    format!("{} freed {}, {} used", member.peer, bytes(member.freed_bytes), bytes(member.used_bytes))
+    format!(
+        "{} freed {}, {} used",
+        member.peer,
+        bytes(member.freed_bytes),
+        bytes(member.used_bytes)
+    )
 }

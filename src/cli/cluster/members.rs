@@ -6,7 +6,9 @@ use serde_json::json;
 use super::names::Names;
 use crate::{
     base::Role,
-    cli::{Context, Failure, Need, json_help, output::follow, reach, tasks::task::with_waiting_line},
+    cli::{
+        Context, Failure, Need, json_help, output::follow, reach, tasks::task::with_waiting_line,
+    },
     config::RoleChoice,
     http::{
         Client,
@@ -85,27 +87,40 @@ Examples:
     },
 }
 
-pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+pub async fn run(
+    command: MemberCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     let (route, body) = match &command {
         MemberCommand::Drain { member } => ("/api/v1/cluster/drain", json!({"member": member})),
         MemberCommand::Undrain { member } => ("/api/v1/cluster/undrain", json!({"member": member})),
-        MemberCommand::Remove { members, force } => return remove(members, *force, client, context).await,
-        MemberCommand::SetRole { member, role } => {
-            ("/api/v1/cluster/set-role", json!({"member": member, "role": role.role()}))
+        MemberCommand::Remove { members, force } => {
+            return remove(members, *force, client, context).await;
         }
-        MemberCommand::TransferLeader { member } => ("/api/v1/cluster/transfer-leader", json!({"member": member})),
+        MemberCommand::SetRole { member, role } => (
+            "/api/v1/cluster/set-role",
+            json!({"member": member, "role": role.role()}),
+        ),
+        MemberCommand::TransferLeader { member } => {
+            ("/api/v1/cluster/transfer-leader", json!({"member": member}))
+        }
         MemberCommand::Leave { force } => return leave(*force, context).await,
     };
     let names = Names::read(client).await;
     match command {
         MemberCommand::TransferLeader { .. } => {
             let reply: LeaderReply =
-                with_waiting_line(context, "another leader", client.post_json(route, &body)).await?;
-            context.show(&reply, || names.annotate(&format!("{} leads", reply.leader)))
+                with_waiting_line(context, "another leader", client.post_json(route, &body))
+                    .await?;
+            context.show(&reply, || {
+                names.annotate(&format!("{} leads", reply.leader))
+            })
         }
         _ => {
             let reply: ChangedMember =
-                with_waiting_line(context, "the cluster's log", client.post_json(route, &body)).await?;
+                with_waiting_line(context, "the cluster's log", client.post_json(route, &body))
+                    .await?;
             warn(reply.warning.as_deref(), context);
             context.show(&reply, || match reply.role {
                 // The state is that of its former membership: leechers have none.
@@ -130,7 +145,12 @@ pub async fn leave(force: bool, context: &Context) -> Result<(), Failure> {
     context.show(&reply, || format!("left cluster {}", reply.cluster))
 }
 
-async fn remove(members: &[String], force: bool, client: &Client, context: &Context) -> Result<(), Failure> {
+async fn remove(
+    members: &[String],
+    force: bool,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     // A removal takes the name along.
     let names = Names::read(client).await;
 
@@ -139,7 +159,10 @@ async fn remove(members: &[String], force: bool, client: &Client, context: &Cont
         let removing = client.post_json("/api/v1/cluster/remove", &body);
         let removed = with_waiting_line(context, "the cluster's log", removing).await;
         if removed.is_err() && members.len() > 1 {
-            context.note(&format!("stopped after {done} of {} members", members.len()));
+            context.note(&format!(
+                "stopped after {done} of {} members",
+                members.len()
+            ));
         }
 
         let reply: ChangedMember = removed?;

@@ -34,8 +34,8 @@ use crate::{
     http::{
         Client,
         model::{
-            AlertsReply, ClusterReply, ClusterResources, ListedToken, MemberReply, MemberResourcesReply, TokenReply,
-            TokenRequest, TokensReply,
+            AlertsReply, ClusterReply, ClusterResources, ListedToken, MemberReply,
+            MemberResourcesReply, TokenReply, TokenRequest, TokensReply,
         },
         rest::{
             cluster_gc::ClusterGcReply,
@@ -234,7 +234,8 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                 request["private"] = true.into();
             }
             let founding = client.post_json("/api/v1/cluster/init", &request);
-            let _: serde_json::Value = with_waiting_line(context, "the cluster's log", founding).await?;
+            let _: serde_json::Value =
+                with_waiting_line(context, "the cluster's log", founding).await?;
             let created = client.cluster().await?;
             context.show(&created, || {
                 format!(
@@ -260,40 +261,80 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
         ClusterCommand::Config { command } => settings::run(command, client, context).await,
         ClusterCommand::Resources => {
             let reading = client.get_json("/api/v1/cluster/resources", &[]);
-            let mut output: ClusterResources = with_waiting_line(context, "the leader's answer", reading).await?;
+            let mut output: ClusterResources =
+                with_waiting_line(context, "the leader's answer", reading).await?;
             output.members.retain(|member| listed(member.role));
-            context.show(&output, || output.members.iter().map(resources).collect::<Vec<_>>().join("\n"))
+            context.show(&output, || {
+                output
+                    .members
+                    .iter()
+                    .map(resources)
+                    .collect::<Vec<_>>()
+                    .join("\n")
+            })
         }
         ClusterCommand::Alerts { watch } => {
             let reading = client.get_json("/api/v1/cluster/alerts", &[]);
-            let output: AlertsReply = with_waiting_line(context, "the leader's answer", reading).await?;
+            let output: AlertsReply =
+                with_waiting_line(context, "the leader's answer", reading).await?;
             let names = Names::read(client).await;
             context.show(&output, || names.substitute(&alerts(&output)))?;
-            if watch { watch_alerts(client, context, output).await } else { Ok(()) }
+            if watch {
+                watch_alerts(client, context, output).await
+            } else {
+                Ok(())
+            }
         }
-        ClusterCommand::Token { command: TokenCommand::List } => {
+        ClusterCommand::Token {
+            command: TokenCommand::List,
+        } => {
             let reading = client.get_json("/api/v1/cluster/tokens", &[]);
-            let output: TokensReply = with_waiting_line(context, "the leader's answer", reading).await?;
-            context.show(&output, || output.tokens.iter().map(token).collect::<Vec<_>>().join("\n"))
+            let output: TokensReply =
+                with_waiting_line(context, "the leader's answer", reading).await?;
+            context.show(&output, || {
+                output
+                    .tokens
+                    .iter()
+                    .map(token)
+                    .collect::<Vec<_>>()
+                    .join("\n")
+            })
         }
-        ClusterCommand::Token { command: TokenCommand::Revoke { token: text } } => {
+        ClusterCommand::Token {
+            command: TokenCommand::Revoke { token: text },
+        } => {
             let body = json!({"token": text});
             let revoking = client.post_json("/api/v1/cluster/token/revoke", &body);
-            let output: ListedToken = with_waiting_line(context, "the cluster's log", revoking).await?;
+            let output: ListedToken =
+                with_waiting_line(context, "the cluster's log", revoking).await?;
             context.show(&output, || token(&output))
         }
-        ClusterCommand::Token { command: TokenCommand::Create { role, ttl } } => {
-            let request = TokenRequest { role: role.role(), ttl_seconds: Some(ttl.as_secs()) };
-            let token = with_waiting_line(context, "a token", client.token_create(&request)).await?;
+        ClusterCommand::Token {
+            command: TokenCommand::Create { role, ttl },
+        } => {
+            let request = TokenRequest {
+                role: role.role(),
+                ttl_seconds: Some(ttl.as_secs()),
+            };
+            let token =
+                with_waiting_line(context, "a token", client.token_create(&request)).await?;
             context.show(&token, || token.token.clone())
         }
     }
 }
 
 /// Shows the alerts whenever they are others than those `shown`; it outlasts an election.
-async fn watch_alerts(client: &Client, context: &Context, mut shown: AlertsReply) -> Result<(), Failure> {
+async fn watch_alerts(
+    client: &Client,
+    context: &Context,
+    mut shown: AlertsReply,
+) -> Result<(), Failure> {
     let open = |reply: &AlertsReply| -> BTreeSet<_> {
-        reply.alerts.iter().map(|alert| (alert.name.clone(), alert.peer.clone())).collect()
+        reply
+            .alerts
+            .iter()
+            .map(|alert| (alert.name.clone(), alert.peer.clone()))
+            .collect()
     };
     loop {
         tokio::time::sleep(ALERTS_PAUSE).await;
@@ -302,7 +343,9 @@ async fn watch_alerts(client: &Client, context: &Context, mut shown: AlertsReply
             Ok(now) => {
                 shown = now;
                 let names = Names::read(client).await;
-                context.show(&shown, || format!("\n{}", names.substitute(&alerts(&shown))))?;
+                context.show(&shown, || {
+                    format!("\n{}", names.substitute(&alerts(&shown)))
+                })?;
             }
             Err(error) => context.note(&error.to_string()),
         }
@@ -313,17 +356,34 @@ fn alerts(reply: &AlertsReply) -> String {
     if reply.alerts.is_empty() {
         return "no alerts".into();
     }
-    let lines = reply.alerts.iter().map(|alert| format!("since {}: {}", time::utc(alert.since_ms), alert.message));
+    let lines = reply
+        .alerts
+        .iter()
+        .map(|alert| format!("since {}: {}", time::utc(alert.since_ms), alert.message));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 fn resources(member: &MemberResourcesReply) -> String {
-    let MemberResourcesReply { peer, role, tasks, load, cores, memory_free, disk_free, disk_trend, .. } = member;
+    let MemberResourcesReply {
+        peer,
+        role,
+        tasks,
+        load,
+        cores,
+        memory_free,
+        disk_free,
+        disk_trend,
+        ..
+    } = member;
     let trend = disk_trend.map(|trend| {
         let sign = if trend < 0 { '-' } else { '+' };
         format!(" ({sign}{} an hour)", bytes(trend.unsigned_abs()))
     });
-    let labels: String = member.labels.iter().map(|label| format!(", {}", printable(label))).collect();
+    let labels: String = member
+        .labels
+        .iter()
+        .map(|label| format!(", {}", printable(label)))
+        .collect();
     format!(
         "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, disk {} free{}{labels}{}",
         bytes(*memory_free),
@@ -335,29 +395,69 @@ fn resources(member: &MemberResourcesReply) -> String {
 
 /// A name at the end of a line.
 fn suffix(name: Option<&str>) -> String {
-    name.map(|name| format!(" ({})", printable(name))).unwrap_or_default()
+    name.map(|name| format!(" ({})", printable(name)))
+        .unwrap_or_default()
 }
 
 fn token(token: &ListedToken) -> String {
-    let state = if token.revoked { "revoked, expires" } else { "expires" };
-    format!("{} {} {state} {}", token.id, token.role, time::utc(token.expires_ms))
+    let state = if token.revoked {
+        "revoked, expires"
+    } else {
+        "expires"
+    };
+    format!(
+        "{} {} {state} {}",
+        token.id,
+        token.role,
+        time::utc(token.expires_ms)
+    )
 }
 
 impl From<Vec<Named<MemberReply>>> for PeersOutput {
     fn from(members: Vec<Named<MemberReply>>) -> Self {
-        let peer = |Named { name, member: MemberReply { peer: id, node, role, state, voter, addresses } }| {
-            ClusterPeer { name, id, node, role, state, voter, addresses }
+        let peer = |Named {
+                        name,
+                        member:
+                            MemberReply {
+                                peer: id,
+                                node,
+                                role,
+                                state,
+                                voter,
+                                addresses,
+                            },
+                    }| {
+            ClusterPeer {
+                name,
+                id,
+                node,
+                role,
+                state,
+                voter,
+                addresses,
+            }
         };
-        PeersOutput { peers: members.into_iter().map(peer).collect() }
+        PeersOutput {
+            peers: members.into_iter().map(peer).collect(),
+        }
     }
 }
 
 impl PeersOutput {
     fn text(&self) -> String {
         let line = |peer: &ClusterPeer| {
-            let ClusterPeer { id, role, state, voter, addresses, .. } = peer;
+            let ClusterPeer {
+                id,
+                role,
+                state,
+                voter,
+                addresses,
+                ..
+            } = peer;
             let voter = if *voter { " voter" } else { "" };
-            format!("  {id} {role} {state}{voter} {}", addresses.join(" ")).trim_end().to_owned()
+            format!("  {id} {role} {state}{voter} {}", addresses.join(" "))
+                .trim_end()
+                .to_owned()
                 + &suffix(peer.name.as_deref())
         };
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")

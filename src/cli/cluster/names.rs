@@ -13,30 +13,50 @@ pub struct Names(HashMap<String, String>);
 impl Names {
     /// None if the daemon knows none.
     pub async fn read(client: &Client) -> Names {
-        let reply: NamesReply = client.get_json("/api/v1/cluster/names", &[]).await.unwrap_or_default();
-        Names(reply.members.into_iter().map(|member| (member.peer, printable(&member.name))).collect())
+        let reply: NamesReply = client
+            .get_json("/api/v1/cluster/names", &[])
+            .await
+            .unwrap_or_default();
+        Names(
+            reply
+                .members
+                .into_iter()
+                .map(|member| (member.peer, printable(&member.name)))
+                .collect(),
+        )
     }
 
     fn found<'a>(&'a self, text: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
-        text.split(|c: char| !c.is_ascii_alphanumeric()).filter_map(|word| self.0.get_key_value(word))
+        text.split(|c: char| !c.is_ascii_alphanumeric())
+            .filter_map(|word| self.0.get_key_value(word))
     }
 
     /// Ends each line with the name of the first member in it, so that its other fields keep their positions.
     pub fn annotate(&self, text: &str) -> String {
-        let line =
-            |line| self.found(line).next().map_or_else(|| line.to_owned(), |(_, name)| format!("{line} ({name})"));
+        let line = |line| {
+            self.found(line)
+                .next()
+                .map_or_else(|| line.to_owned(), |(_, name)| format!("{line} ({name})"))
+        };
         text.lines().map(line).collect::<Vec<_>>().join("\n")
     }
 
     /// Replaces the peer IDs in sentences by names that are unique, and so work in the commands that they advise.
     pub fn substitute(&self, text: &str) -> String {
-        let unique = self.found(text).filter(|(_, name)| self.0.values().filter(|other| other == name).count() == 1);
-        unique.fold(text.to_owned(), |text, (peer, name)| replace_outside_paths(&text, peer, name))
+        let unique = self
+            .found(text)
+            .filter(|(_, name)| self.0.values().filter(|other| other == name).count() == 1);
+        unique.fold(text.to_owned(), |text, (peer, name)| {
+            replace_outside_paths(&text, peer, name)
+        })
     }
 }
 
 /// In an address or the key of an object, a name would not work.
 fn replace_outside_paths(text: &str, peer: &str, name: &str) -> String {
     let in_path = format!("/{peer}");
-    text.split(&in_path).map(|part| part.replace(peer, name)).collect::<Vec<_>>().join(&in_path)
+    text.split(&in_path)
+        .map(|part| part.replace(peer, name))
+        .collect::<Vec<_>>()
+        .join(&in_path)
 }

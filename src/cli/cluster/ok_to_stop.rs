@@ -3,7 +3,10 @@
 use clap::Args;
 
 use crate::{
-    cli::{Context, Failure, output::printable::printable, schema::json_help, tasks::task::with_waiting_line},
+    cli::{
+        Context, Failure, output::printable::printable, schema::json_help,
+        tasks::task::with_waiting_line,
+    },
     http::{
         Client,
         rest::ok_to_stop::{OkToStopReply, OkToStopRequest},
@@ -30,7 +33,10 @@ pub async fn run(args: OkToStopArgs, client: &Client, context: &Context) -> Resu
     let action = if args.destroy { "destroy" } else { "stop" };
     let members = args.members.join(", ");
 
-    let request = OkToStopRequest { members: args.members, destroy: args.destroy };
+    let request = OkToStopRequest {
+        members: args.members,
+        destroy: args.destroy,
+    };
     let asking = client.post_json::<OkToStopReply>("/api/v1/cluster/ok-to-stop", &request);
     let reply = with_waiting_line(context, "the members' answers", asking).await?;
 
@@ -42,7 +48,11 @@ pub async fn run(args: OkToStopArgs, client: &Client, context: &Context) -> Resu
         return context.show(&reply, || format!("ok to {action} {members}"));
     }
 
-    let reasons: Vec<_> = reply.reasons.iter().map(|reason| printable(reason).to_string()).collect();
+    let reasons: Vec<_> = reply
+        .reasons
+        .iter()
+        .map(|reason| printable(reason).to_string())
+        .collect();
     context.show(&reply, || reasons.join("\n"))?;
     Err(Failure::new(format!(
         "it is not safe to {action} {members}; start the members that are down, or move copies with 'ipfs-kit cluster drain'"

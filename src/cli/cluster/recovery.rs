@@ -85,11 +85,13 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
     match command {
         RecoveryCommand::Backup { file } => backup(&file, context).await,
         RecoveryCommand::Recover { confirm: false, .. } => {
-            let why =
-                "this ends the membership of all other masters; if they are lost for good, repeat it with --confirm";
+            let why = "this ends the membership of all other masters; if they are lost for good, repeat it with --confirm";
             Err(Failure::new(why))
         }
-        RecoveryCommand::Recover { confirm: true, timing } => {
+        RecoveryCommand::Recover {
+            confirm: true,
+            timing,
+        } => {
             reach::require_repo(&context.repo()?)?;
             let repo = open(context).await?;
             let recovered = match timing {
@@ -118,7 +120,10 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", file.display()));
     if file.exists() {
-        return Err(Failure::new(format!("{} exists; choose another name", file.display())));
+        return Err(Failure::new(format!(
+            "{} exists; choose another name",
+            file.display()
+        )));
     }
     let part = PartFile::new(file, PRIVATE).map_err(failed)?;
     // The master writes a snapshot before it sends the first byte.
@@ -130,8 +135,13 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
         size += piece.len() as u64;
     }
     part.commit(false).map_err(failed)?;
-    let output = BackupOutput { file: file.display().to_string(), size };
-    context.show(&output, || format!("{}: {}", output.file, output::bytes(output.size)))?;
+    let output = BackupOutput {
+        file: file.display().to_string(),
+        size,
+    };
+    context.show(&output, || {
+        format!("{}: {}", output.file, output::bytes(output.size))
+    })?;
     context.note("not in this backup: content, metadata records and names; run 'ipfs-kit repo export' on each member");
     Ok(())
 }
@@ -143,13 +153,32 @@ async fn open(context: &Context) -> Result<Repo, Failure> {
     Ok(opening.await.map_err(|e| Failure::new(e.to_string()))??)
 }
 
-async fn finish(repo: Repo, done: Result<Recovery, ClusterError>, context: &Context) -> Result<(), Failure> {
+async fn finish(
+    repo: Repo,
+    done: Result<Recovery, ClusterError>,
+    context: &Context,
+) -> Result<(), Failure> {
     repo.close().await;
-    let Recovery { cluster, epoch, removed } = done?;
+    let Recovery {
+        cluster,
+        epoch,
+        removed,
+    } = done?;
     let removed = removed.iter().map(ToString::to_string).collect();
-    let output = RecoveryOutput { cluster: cluster.to_string(), epoch, removed };
+    let output = RecoveryOutput {
+        cluster: cluster.to_string(),
+        epoch,
+        removed,
+    };
     context.show(&output, || {
-        let removed = output.removed.iter().map(|peer| format!("\nremoved {peer}")).collect::<String>();
-        format!("this node is the only master of cluster {} now; start its daemon{removed}", output.cluster)
+        let removed = output
+            .removed
+            .iter()
+            .map(|peer| format!("\nremoved {peer}"))
+            .collect::<String>();
+        format!(
+            "this node is the only master of cluster {} now; start its daemon{removed}",
+            output.cluster
+        )
     })
 }

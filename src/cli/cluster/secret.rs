@@ -41,7 +41,11 @@ pub fn run(args: &SecretArgs, context: &Context) -> Result<(), Failure> {
     let role = args.role.map_or(Role::Master, RoleChoice::role);
     let sources = match &args.from {
         None if role == Role::Master => vec![Secret::new(random::bytes())],
-        None => return Err(Failure::new(format!("a {role}'s secret derives from the masters'; add --from FILE"))),
+        None => {
+            return Err(Failure::new(format!(
+                "a {role}'s secret derives from the masters'; add --from FILE"
+            )));
+        }
         Some(path) => {
             context.note_stdin(std::slice::from_ref(path));
             let read = match path.as_os_str() == "-" {
@@ -53,9 +57,14 @@ pub fn run(args: &SecretArgs, context: &Context) -> Result<(), Failure> {
     };
     let derive = |source: &Secret| match source.derive(role) {
         Some(secret) => Ok(secret.reveal()),
-        None => Err(Failure::new(format!("a {role}'s secret cannot be derived from a {}'s", source.role))),
+        None => Err(Failure::new(format!(
+            "a {role}'s secret cannot be derived from a {}'s",
+            source.role
+        ))),
     };
-    let output =
-        SecretOutput { role: role.to_string(), secrets: sources.iter().map(derive).collect::<Result<_, _>>()? };
+    let output = SecretOutput {
+        role: role.to_string(),
+        secrets: sources.iter().map(derive).collect::<Result<_, _>>()?,
+    };
     context.show(&output, || output.secrets.join("\n"))
 }

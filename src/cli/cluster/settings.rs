@@ -80,8 +80,14 @@ async fn warn_of_absent_members(key: &str, value: Option<u64>, client: &Client, 
         return;
     }
 
-    let Ok(status) = super::status::read(client, context).await else { return };
-    for absent in status.members.iter().filter(|one| matches!(&*one.member.state, "suspect" | "lost")) {
+    let Ok(status) = super::status::read(client, context).await else {
+        return;
+    };
+    for absent in status
+        .members
+        .iter()
+        .filter(|one| matches!(&*one.member.state, "suspect" | "lost"))
+    {
         context.note(&format!(
             "warning: {} does not answer; it serves every peer until it runs this release and reaches the leader",
             absent.member.peer
@@ -91,20 +97,39 @@ async fn warn_of_absent_members(key: &str, value: Option<u64>, client: &Client, 
 
 /// A value as users write it, such as 10MiB.
 fn shown(key: &str, value: u64) -> String {
-    let value_of_member = keys::find(key).filter(|_| is_of_members(key)).and_then(|key| key.shape.value(value));
+    let value_of_member = keys::find(key)
+        .filter(|_| is_of_members(key))
+        .and_then(|key| key.shape.value(value));
     value_of_member.map_or_else(|| value.to_string(), |value| value.to_string())
 }
 
 fn line(setting: &SettingReply) -> String {
-    let origin = setting.revision.map_or("default".into(), |revision| format!("revision {revision}"));
+    let origin = setting
+        .revision
+        .map_or("default".into(), |revision| format!("revision {revision}"));
     let guarded = if setting.guarded { ", guarded" } else { "" };
     let is_unset = setting.revision.is_none() && is_of_members(&setting.key);
-    let value = if is_unset { "each member's own".into() } else { shown(&setting.key, setting.value) };
-    format!("{} {value} ({origin}{guarded}): {}", setting.key, setting.about)
+    let value = if is_unset {
+        "each member's own".into()
+    } else {
+        shown(&setting.key, setting.value)
+    };
+    format!(
+        "{} {value} ({origin}{guarded}): {}",
+        setting.key, setting.about
+    )
 }
 
 fn proposal(reply: &ProposalReply) -> String {
-    let ProposalReply { proposal, key, value, agree, disagree, state, .. } = reply;
+    let ProposalReply {
+        proposal,
+        key,
+        value,
+        agree,
+        disagree,
+        state,
+        ..
+    } = reply;
     let votes = format!("{} for it, {} against", agree.len(), disagree.len());
     format!(
         "proposal {proposal}: {key} {} ({state}, {votes})",
@@ -117,24 +142,43 @@ fn lines(settings: &[SettingReply]) -> String {
 }
 
 fn all(reply: &SettingsReply) -> String {
-    let proposals: String = reply.proposals.iter().map(|open| format!("\n{}", proposal(open))).collect();
+    let proposals: String = reply
+        .proposals
+        .iter()
+        .map(|open| format!("\n{}", proposal(open)))
+        .collect();
     lines(&reply.settings) + &proposals
 }
 
 fn history(reply: &HistoryReply) -> String {
-    let value = |key: &str, value: Option<u64>| value.map_or("default".into(), |value| shown(key, value));
+    let value =
+        |key: &str, value: Option<u64>| value.map_or("default".into(), |value| shown(key, value));
     let mut lines = Vec::new();
     for change in &reply.changes {
         for setting in &change.settings {
-            let (before, after) = (value(&setting.key, setting.before), value(&setting.key, setting.after));
+            let (before, after) = (
+                value(&setting.key, setting.before),
+                value(&setting.key, setting.after),
+            );
             let at = time::utc(change.time_ms);
-            lines.push(format!("{} {at} (node {}) {}: {before} -> {after}", change.revision, change.node, setting.key));
+            lines.push(format!(
+                "{} {at} (node {}) {}: {before} -> {after}",
+                change.revision, change.node, setting.key
+            ));
         }
     }
-    if lines.is_empty() { "no setting was changed yet".into() } else { lines.join("\n") }
+    if lines.is_empty() {
+        "no setting was changed yet".into()
+    } else {
+        lines.join("\n")
+    }
 }
 
-pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+pub async fn run(
+    command: ClusterConfigCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     const ROUTE: &str = "/api/v1/cluster/config";
     let log = "the cluster's log";
     match command {
@@ -145,7 +189,8 @@ pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Conte
         }
         ClusterConfigCommand::Set { key, value } => {
             let body = json!({"key": key, "value": value});
-            let reply: SettingReply = with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
+            let reply: SettingReply =
+                with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
             context.show(&reply, || line(&reply))?;
             warn_of_absent_members(&reply.key, Some(reply.value), client, context).await;
             if is_of_members(&reply.key) && !LIVE.contains(&reply.key.as_str()) {
@@ -160,7 +205,10 @@ pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Conte
             warn_of_absent_members(&reply.key, reply.value, client, context).await;
             context.show(&reply, || proposal(&reply))
         }
-        ClusterConfigCommand::Vote { proposal: number, against } => {
+        ClusterConfigCommand::Vote {
+            proposal: number,
+            against,
+        } => {
             let body = json!({"proposal": number, "agree": !against});
             let voting = client.post_json("/api/v1/cluster/config/vote", &body);
             let reply: ProposalReply = with_waiting_line(context, log, voting).await?;

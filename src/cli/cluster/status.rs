@@ -13,7 +13,12 @@ const LABEL_WIDTH: usize = 11;
 const NAME_WIDTH: usize = 23;
 
 pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
-    Ok(with_waiting_line(context, "a master's answer", client.get_json("/api/v1/cluster/status", &[])).await?)
+    Ok(with_waiting_line(
+        context,
+        "a master's answer",
+        client.get_json("/api/v1/cluster/status", &[]),
+    )
+    .await?)
 }
 
 pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), Failure> {
@@ -22,10 +27,17 @@ pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), 
     let mut notes = status.notes.clone();
     if !warnings.is_empty() || !notes.is_empty() {
         let names = Names::read(client).await;
-        warnings.iter_mut().chain(&mut notes).for_each(|text| *text = names.substitute(text));
+        warnings
+            .iter_mut()
+            .chain(&mut notes)
+            .for_each(|text| *text = names.substitute(text));
     }
     context.show(&status, || text(&status, &warnings, &notes))?;
-    if check && !status.healthy { Err(Failure::new("the cluster needs attention")) } else { Ok(()) }
+    if check && !status.healthy {
+        Err(Failure::new("the cluster needs attention"))
+    } else {
+        Ok(())
+    }
 }
 
 /// A label and its text, wrapped between words.
@@ -48,7 +60,11 @@ fn shortened(name: Option<&str>) -> String {
     let name: Vec<char> = printable(name.unwrap_or("-")).chars().collect();
     match name.len() {
         ..=NAME_WIDTH => name.iter().collect(),
-        length => name[..NAME_WIDTH / 2].iter().chain(&['~']).chain(&name[length - NAME_WIDTH / 2..]).collect(),
+        length => name[..NAME_WIDTH / 2]
+            .iter()
+            .chain(&['~'])
+            .chain(&name[length - NAME_WIDTH / 2..])
+            .collect(),
     }
 }
 
@@ -60,17 +76,39 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
     };
     let privacy = match status.privacy {
         Privacy::Open => "open: any peer hears the cluster's topics and reads its content",
-        Privacy::Topics => "topics: only members hear them; any peer that knows a CID reads its content",
+        Privacy::Topics => {
+            "topics: only members hear them; any peer that knows a CID reads its content"
+        }
         Privacy::Private => "private: only members get content and hear the topics",
     };
     let whole = |name: Option<&str>| printable(name.unwrap_or_default());
-    let leader = status.members.iter().find(|one| Some(&one.member.peer) == status.leader.as_ref());
-    let (me, leader_name) = (&status.me, whole(leader.and_then(|leader| leader.name.as_deref())));
+    let leader = status
+        .members
+        .iter()
+        .find(|one| Some(&one.member.peer) == status.leader.as_ref());
+    let (me, leader_name) = (
+        &status.me,
+        whole(leader.and_then(|leader| leader.name.as_deref())),
+    );
     let mut lines = vec![
         field("health", &health),
         field("cluster", &status.cluster),
-        field("this node", &format!("{} ({}) {}", me.member.peer, me.member.role, whole(me.name.as_deref()))),
-        field("leader", &format!("{} {leader_name}", status.leader.as_deref().unwrap_or("unknown"))),
+        field(
+            "this node",
+            &format!(
+                "{} ({}) {}",
+                me.member.peer,
+                me.member.role,
+                whole(me.name.as_deref())
+            ),
+        ),
+        field(
+            "leader",
+            &format!(
+                "{} {leader_name}",
+                status.leader.as_deref().unwrap_or("unknown")
+            ),
+        ),
         field("term", &status.term.to_string()),
         field("committed", &status.committed.to_string()),
         field("applied", &status.applied.to_string()),
@@ -78,13 +116,31 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         field("privacy", privacy),
         "members".into(),
     ];
-    let names: Vec<_> = status.members.iter().map(|one| shortened(one.name.as_deref())).collect();
+    let names: Vec<_> = status
+        .members
+        .iter()
+        .map(|one| shortened(one.name.as_deref()))
+        .collect();
     let width = names.iter().map(String::len).max().unwrap_or(0);
     for (one, name) in status.members.iter().zip(names) {
-        let MemberReply { peer, role, state, voter, .. } = &one.member;
-        lines.push(format!("  {name:width$} {peer} {role} {state}{}", if *voter { " voter" } else { "" }));
+        let MemberReply {
+            peer,
+            role,
+            state,
+            voter,
+            ..
+        } = &one.member;
+        lines.push(format!(
+            "  {name:width$} {peer} {role} {state}{}",
+            if *voter { " voter" } else { "" }
+        ));
     }
-    lines.extend(warnings.iter().skip(1).map(|warning| field("warning", warning)));
+    lines.extend(
+        warnings
+            .iter()
+            .skip(1)
+            .map(|warning| field("warning", warning)),
+    );
     lines.extend(notes.iter().map(|note| field("note", note)));
     lines.join("\n")
 }

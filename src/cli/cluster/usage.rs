@@ -21,23 +21,42 @@ pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
 }
 
 fn text(usage: &UsageReply) -> String {
-    let row = |roots: &str, size: &str, more: &str, name: &str| format!("{roots:>8}  {size:>10}  {more:>10}  {name}");
+    let row = |roots: &str, size: &str, more: &str, name: &str| {
+        format!("{roots:>8}  {size:>10}  {more:>10}  {name}")
+    };
 
     let mut lines = vec![row("ROOTS", "SIZE", "ALL COPIES", "OWNER")];
     for owner in &usage.owners {
         let name = printable(&owner_text(&owner.owner));
-        lines.push(row(&owner.roots.to_string(), &bytes(owner.bytes), &bytes(owner.copied_bytes), &name));
+        lines.push(row(
+            &owner.roots.to_string(),
+            &bytes(owner.bytes),
+            &bytes(owner.copied_bytes),
+            &name,
+        ));
     }
 
     lines.extend([String::new(), row("COPIES", "SIZE", "FREE", "MEMBER")]);
     for member in &usage.members {
         let free = member.disk_free.map_or_else(|| "unknown".into(), bytes);
-        let state = if member.state == "alive" { String::new() } else { format!(" ({})", member.state) };
-        lines.push(row(&member.roots.to_string(), &bytes(member.bytes), &free, &format!("{}{state}", member.peer)));
+        let state = if member.state == "alive" {
+            String::new()
+        } else {
+            format!(" ({})", member.state)
+        };
+        lines.push(row(
+            &member.roots.to_string(),
+            &bytes(member.bytes),
+            &free,
+            &format!("{}{state}", member.peer),
+        ));
     }
 
     if usage.unmeasured > 0 {
-        lines.push(format!("\nroots that no member could measure, counted as 0 B: {}", usage.unmeasured));
+        lines.push(format!(
+            "\nroots that no member could measure, counted as 0 B: {}",
+            usage.unmeasured
+        ));
     }
     lines.join("\n")
 }

@@ -232,23 +232,38 @@ pub struct CidOptions {
 
 fn octal(text: &str) -> Result<u32, String> {
     let digits = text.strip_prefix("0o").unwrap_or(text);
-    u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| "write it as 0644".into())
+    u32::from_str_radix(digits, 8)
+        .ok()
+        .filter(|mode| *mode <= 0o7777)
+        .ok_or_else(|| "write it as 0644".into())
 }
 
 pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     if args.store.nocopy || args.store.fscache {
         let why = "this node keeps every block in its own store and has no filestore; leave it out";
-        return Err(Failure::new(format!("--nocopy and --fscache are not supported: {why}")));
+        return Err(Failure::new(format!(
+            "--nocopy and --fscache are not supported: {why}"
+        )));
     }
     args.store.copies.check()?;
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);
     let node = reach::node(context, Need::Repo).await?;
-    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
+    let client = node
+        .client()
+        .clone()
+        .with_timeout(context.timeout_or(None))
+        .without_cid_base();
     // One request for all paths when one folder wraps them, else one for each.
-    let groups: Vec<&[PathBuf]> = if options.wrap { vec![&args.paths] } else { args.paths.chunks(1).collect() };
+    let groups: Vec<&[PathBuf]> = if options.wrap {
+        vec![&args.paths]
+    } else {
+        args.paths.chunks(1).collect()
+    };
     let flag = match args.print.silent && args.print.progress.progress.is_none() {
-        true => ProgressArg { progress: Some(ProgressMode::No) },
+        true => ProgressArg {
+            progress: Some(ProgressMode::No),
+        },
         false => args.print.progress,
     };
     let progress = Progress::new(context, flag, "added", groups.len());
@@ -256,20 +271,30 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     let mut streamed = Vec::new();
     let mut warnings = Vec::new();
     let incremental = &incremental(&args, context);
-    let at_once = if incremental.is_some() && !are_small(&args.paths) { 1 } else { concurrency(&args.paths) };
+    let at_once = if incremental.is_some() && !are_small(&args.paths) {
+        1
+    } else {
+        concurrency(&args.paths)
+    };
     let (shown, sent, how) = (&progress, &client, &options);
-    let mut coming =
-        stream::iter(groups.into_iter().enumerate())
-            .map(|(number, paths)| async move {
-                (paths, add(sent, paths, how, incremental.as_ref(), shown.of(number)).await)
-            })
-            .buffered(at_once);
+    let mut coming = stream::iter(groups.into_iter().enumerate())
+        .map(|(number, paths)| async move {
+            (
+                paths,
+                add(sent, paths, how, incremental.as_ref(), shown.of(number)).await,
+            )
+        })
+        .buffered(at_once);
     let adding = async {
         while let Some((paths, added)) = coming.next().await {
             shown.item_done(added.is_ok());
             match added {
                 Ok(uploaded) => {
-                    streamed.extend(uploaded.lease_owner.map(|owner| (uploaded.added.cid.clone(), owner)));
+                    streamed.extend(
+                        uploaded
+                            .lease_owner
+                            .map(|owner| (uploaded.added.cid.clone(), owner)),
+                    );
                     warnings.extend(uploaded.warnings);
                     roots.push(uploaded.added);
                 }
@@ -277,7 +302,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
             }
         }
     };
-    progress.while_counting(adding, client.add_total(&args.paths, &options)).await;
+    progress
+        .while_counting(adding, client.add_total(&args.paths, &options))
+        .await;
     drop(coming);
     drop(progress);
     if args.store.is_for_cluster() && !roots.is_empty() {
@@ -287,10 +314,14 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     for (cid, owner) in &streamed {
         upload::end_lease(node.client(), owner, context).await;
         if options.pin {
-            context.note(&format!("note: this node has no space for {cid}, so only the cluster pins it"));
+            context.note(&format!(
+                "note: this node has no space for {cid}, so only the cluster pins it"
+            ));
         }
     }
-    warnings.iter().for_each(|warning| context.note(&format!("warning: {}", printable(warning))));
+    warnings
+        .iter()
+        .for_each(|warning| context.note(&format!("warning: {}", printable(warning))));
     if !(args.store.tags.is_empty() && args.store.title.is_none() || roots.is_empty()) {
         let record = |root: &Added| MetaRecord {
             cid: root.cid.clone(),
@@ -304,11 +335,27 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     }
     node.close().await;
     if !errors.all_failed() && !args.print.silent {
-        roots.iter_mut().try_for_each(|root| context.rebase(&mut root.cid))?;
-        let root = |Added { cid, name, size, files }| Root { cid, name, size, files };
+        roots
+            .iter_mut()
+            .try_for_each(|root| context.rebase(&mut root.cid))?;
+        let root = |Added {
+                        cid,
+                        name,
+                        size,
+                        files,
+                    }| Root {
+            cid,
+            name,
+            size,
+            files,
+        };
         let roots: Vec<_> = roots.into_iter().map(root).collect();
         let pinned = options.pin && !options.only_hash && streamed.is_empty();
-        let output = AddOutput { last: roots.last().cloned(), pinned, roots };
+        let output = AddOutput {
+            last: roots.last().cloned(),
+            pinned,
+            roots,
+        };
         context.show(&output, || output.text(&args.print))?;
     }
     errors.end()
@@ -322,16 +369,25 @@ async fn add(
     progress: impl FnMut(u64),
 ) -> Result<Uploaded, ClientError> {
     match incremental {
-        Some(how) => client.add_incremental(paths, options, how, None, progress).await,
-        None => Ok(client.add_form(paths, options, None, progress).await?.into()),
+        Some(how) => {
+            client
+                .add_incremental(paths, options, how, None, progress)
+                .await
+        }
+        None => Ok(client
+            .add_form(paths, options, None, progress)
+            .await?
+            .into()),
     }
 }
 
 fn incremental(args: &AddArgs, context: &Context) -> Option<Incremental> {
     let store = &args.store;
     // Sending a small file is faster than asking about it.
-    let is_implied = store.is_for_cluster() && (store.wrap_with_directory || !are_small(&args.paths));
-    let stays_here = store.pin == Some(true) || store.pin_name.is_some() || store.to_files.is_some();
+    let is_implied =
+        store.is_for_cluster() && (store.wrap_with_directory || !are_small(&args.paths));
+    let stays_here =
+        store.pin == Some(true) || store.pin_name.is_some() || store.to_files.is_some();
 
     let request = UploadRequest {
         cluster: store.is_for_cluster() && !stays_here,
@@ -346,7 +402,10 @@ fn incremental(args: &AddArgs, context: &Context) -> Option<Incremental> {
 /// Adding such files is mostly waiting for syncs, which concurrent requests share.
 fn are_small(paths: &[PathBuf]) -> bool {
     const SMALL_BYTES: u64 = 1 << 20;
-    paths.iter().all(|path| path.metadata().is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES))
+    paths.iter().all(|path| {
+        path.metadata()
+            .is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES)
+    })
 }
 
 /// How many paths are added at once.
@@ -364,21 +423,37 @@ fn concurrency(paths: &[PathBuf]) -> usize {
 
 impl AddOutput {
     fn text(&self, print: &PrintOptions) -> String {
-        let line = |Root { cid, name, size, .. }: &Root| match (print.quiet || print.quieter, name.is_empty()) {
-            (true, _) => cid.clone(),
-            (false, true) => format!("added {cid} ({})", bytes(*size)),
-            (false, false) => format!("added {cid} {name} ({})", bytes(*size)),
+        let line =
+            |Root {
+                 cid, name, size, ..
+             }: &Root| match (print.quiet || print.quieter, name.is_empty()) {
+                (true, _) => cid.clone(),
+                (false, true) => format!("added {cid} ({})", bytes(*size)),
+                (false, false) => format!("added {cid} {name} ({})", bytes(*size)),
+            };
+        let from = if print.quieter {
+            self.roots.len().saturating_sub(1)
+        } else {
+            0
         };
-        let from = if print.quieter { self.roots.len().saturating_sub(1) } else { 0 };
-        self.roots[from..].iter().map(line).collect::<Vec<_>>().join("\n")
+        self.roots[from..]
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
 fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
     let mut lines = Vec::new();
     if let Some(path) = &args.ignore_rules_path {
-        let text = std::fs::read(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
-        lines.extend(String::from_utf8_lossy(&text).split('\n').map(str::to_owned));
+        let text =
+            std::fs::read(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
+        lines.extend(
+            String::from_utf8_lossy(&text)
+                .split('\n')
+                .map(str::to_owned),
+        );
     }
     lines.extend(args.ignore.iter().cloned());
     let (rules, unmatched) = IgnoreRules::parse(lines.iter().map(String::as_str));
@@ -387,8 +462,12 @@ fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
             "note: the rule '{line}' matches nothing: rules apply to the names of files and folders, not to paths"
         ));
     }
-    let walk =
-        WalkOptions { recursive: args.recursive, hidden: args.hidden, rules, dereference: args.dereference_symlinks };
+    let walk = WalkOptions {
+        recursive: args.recursive,
+        hidden: args.hidden,
+        rules,
+        dereference: args.dereference_symlinks,
+    };
     let (store, cids) = (&args.store, &args.cids);
     Ok(AddOptions {
         walk,
@@ -414,6 +493,8 @@ fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
         preserve_mode: store.preserve_mode,
         preserve_mtime: store.preserve_mtime,
         mode: store.mode,
-        mtime: store.mtime.map(|seconds| (seconds, store.mtime_nsecs.unwrap_or(0))),
+        mtime: store
+            .mtime
+            .map(|seconds| (seconds, store.mtime_nsecs.unwrap_or(0))),
     })
 }

@@ -125,7 +125,10 @@ struct KeptBlock {
 
 impl From<BlockReply> for Block {
     fn from(reply: BlockReply) -> Self {
-        Block { cid: reply.key, size: reply.size }
+        Block {
+            cid: reply.key,
+            size: reply.size,
+        }
     }
 }
 
@@ -150,13 +153,34 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
-    let PutArgs { files, cid_codec, mhtype, cid_version, pin, big } = args;
-    let options = BlockOptions { codec: cid_codec, hash: mhtype, version: cid_version, pin };
+    let PutArgs {
+        files,
+        cid_codec,
+        mhtype,
+        cid_version,
+        pin,
+        big,
+    } = args;
+    let options = BlockOptions {
+        codec: cid_codec,
+        hash: mhtype,
+        version: cid_version,
+        pin,
+    };
     let client = big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
     let blocks = client.block_put_files(&files, &options).await?;
     node.close().await;
-    let output = PutOutput { blocks: blocks.into_iter().map(Block::from).collect() };
-    context.show(&output, || output.blocks.iter().map(|block| block.cid.as_str()).collect::<Vec<_>>().join("\n"))
+    let output = PutOutput {
+        blocks: blocks.into_iter().map(Block::from).collect(),
+    };
+    context.show(&output, || {
+        output
+            .blocks
+            .iter()
+            .map(|block| block.cid.as_str())
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
@@ -164,25 +188,46 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let block = Block::from(node.client().block_stat(&path).await?);
     node.close().await;
-    context.show(&block, || format!("Key: {}\nSize: {}", block.cid, block.size))
+    context.show(&block, || {
+        format!("Key: {}\nSize: {}", block.cid, block.size)
+    })
 }
 
 async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
-    args.paths.iter().try_for_each(|path| ContentPath::parse(path).map(|_| ()))?;
+    args.paths
+        .iter()
+        .try_for_each(|path| ContentPath::parse(path).map(|_| ()))?;
     let node = reach::node(context, Need::Repo).await?;
     let answers = node.client().block_rm(&args.paths, args.force).await?;
     node.close().await;
-    let (removed, kept): (Vec<_>, Vec<_>) = answers.into_iter().partition(|answer| answer.error.is_empty());
+    let (removed, kept): (Vec<_>, Vec<_>) = answers
+        .into_iter()
+        .partition(|answer| answer.error.is_empty());
     let output = RmOutput {
         removed: removed.into_iter().map(|answer| answer.hash).collect(),
-        kept: kept.into_iter().map(|answer| KeptBlock { cid: answer.hash, error: answer.error }).collect(),
+        kept: kept
+            .into_iter()
+            .map(|answer| KeptBlock {
+                cid: answer.hash,
+                error: answer.error,
+            })
+            .collect(),
     };
     context.show(&output, || match context.common.quiet {
         true => String::new(),
-        false => output.removed.iter().map(|cid| format!("removed {cid}")).collect::<Vec<_>>().join("\n"),
+        false => output
+            .removed
+            .iter()
+            .map(|cid| format!("removed {cid}"))
+            .collect::<Vec<_>>()
+            .join("\n"),
     })?;
     for KeptBlock { cid, error } in &output.kept {
         context.note(&format!("cannot remove {cid}: {error}"));
     }
-    if output.kept.is_empty() { Ok(()) } else { Err(Failure::new("some blocks not removed")) }
+    if output.kept.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new("some blocks not removed"))
+    }
 }

@@ -54,10 +54,15 @@ pub async fn run(args: CatArgs, context: &Context) -> Result<(), Failure> {
         )));
     }
     let node = reach::node(context, Need::Repo).await?;
-    let mut reply = node.client().cat_all(&paths, args.offset, args.length).await?;
+    let mut reply = node
+        .client()
+        .cat_all(&paths, args.offset, args.length)
+        .await?;
     // On a terminal the content itself shows the progress.
     let flag = match args.progress.progress.is_none() && std::io::stdout().is_terminal() {
-        true => ProgressArg { progress: Some(ProgressMode::No) },
+        true => ProgressArg {
+            progress: Some(ProgressMode::No),
+        },
         false => args.progress,
     };
     let progress = Progress::new(context, flag, "written", 1);

@@ -198,24 +198,45 @@ pub fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
         CidCommand::Format(args) => {
             let rewrite = Rewrite::parse(&args.version, &args.codec, &args.base)?;
             if !args.template.contains('%') {
-                return Err(Failure::new(format!("the format string '{}' has no % in it; see --help", args.template)));
+                return Err(Failure::new(format!(
+                    "the format string '{}' has no % in it; see --help",
+                    args.template
+                )));
             }
             rewritten(args.cids, &rewrite, &args.template, context)
         }
-        CidCommand::Base32(args) => rewritten(args.cids, &Rewrite::parse("1", "", "base32")?, "%s", context),
+        CidCommand::Base32(args) => rewritten(
+            args.cids,
+            &Rewrite::parse("1", "", "base32")?,
+            "%s",
+            context,
+        ),
         CidCommand::Inspect(args) => match given(args.cid.into_iter().collect())?.as_slice() {
             [cid] => inspect(cid, context),
-            several => Err(Failure::new(format!("inspect takes one CID, not {}", several.len()))),
+            several => Err(Failure::new(format!(
+                "inspect takes one CID, not {}",
+                several.len()
+            ))),
         },
         CidCommand::Bases(args) => bases(&args, context),
         CidCommand::Codecs(args) => {
-            let wanted = names::CODECS.iter().filter(|(code, _)| !args.supported || names::is_known((*code).into()));
-            let codecs = wanted.map(|(code, name)| Code { name: (*name).to_owned(), code: *code }).collect();
+            let wanted = names::CODECS
+                .iter()
+                .filter(|(code, _)| !args.supported || names::is_known((*code).into()));
+            let codecs = wanted
+                .map(|(code, name)| Code {
+                    name: (*name).to_owned(),
+                    code: *code,
+                })
+                .collect();
             let output = CodecsOutput { codecs };
             context.show(&output, || lines(&output.codecs, args.numeric))
         }
         CidCommand::Hashes(args) => {
-            let hashes = names::hashes().into_iter().map(|(code, name)| Code { name, code }).collect();
+            let hashes = names::hashes()
+                .into_iter()
+                .map(|(code, name)| Code { name, code })
+                .collect();
             let output = HashesOutput { hashes };
             context.show(&output, || lines(&output.hashes, args.numeric))
         }
@@ -228,10 +249,15 @@ fn given(cids: Vec<String>) -> Result<Vec<String>, Failure> {
         return Ok(cids);
     }
     if std::io::stdin().is_terminal() {
-        return Err(Failure::new("name at least one CID, or send CIDs on standard input, one a line"));
+        return Err(Failure::new(
+            "name at least one CID, or send CIDs on standard input, one a line",
+        ));
     }
     let mut text = String::new();
-    let read = std::io::stdin().lock().take(INPUT_BYTES + 1).read_to_string(&mut text);
+    let read = std::io::stdin()
+        .lock()
+        .take(INPUT_BYTES + 1)
+        .read_to_string(&mut text);
     let read = read.map_err(|e| Failure::new(format!("standard input: {e}")))?;
     if read as u64 > INPUT_BYTES {
         let most = crate::cli::output::bytes(INPUT_BYTES);
@@ -239,23 +265,57 @@ fn given(cids: Vec<String>) -> Result<Vec<String>, Failure> {
             "standard input: at most {most} are read; send less at a time, as 'split' does"
         )));
     }
-    Ok(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
+    Ok(text
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(str::to_owned)
+        .collect())
 }
 
-fn rewritten(cids: Vec<String>, rewrite: &Rewrite, template: &str, context: &Context) -> Result<(), Failure> {
+fn rewritten(
+    cids: Vec<String>,
+    rewrite: &Rewrite,
+    template: &str,
+    context: &Context,
+) -> Result<(), Failure> {
     let cids = given(cids)?;
     let converted = |text: &String| {
-        let CidFormatted { cid_str: given, formatted, error_msg } = formatted(text, rewrite, template);
+        let CidFormatted {
+            cid_str: given,
+            formatted,
+            error_msg,
+        } = formatted(text, rewrite, template);
         let error = Some(error_msg).filter(|text| !text.is_empty());
-        FormattedCid { given, formatted: Some(formatted).filter(|_| error.is_none()), error }
+        FormattedCid {
+            given,
+            formatted: Some(formatted).filter(|_| error.is_none()),
+            error,
+        }
     };
-    let output = FormatOutput { cids: cids.iter().map(converted).collect() };
+    let output = FormatOutput {
+        cids: cids.iter().map(converted).collect(),
+    };
     context.show(&output, || {
-        output.cids.iter().filter_map(|cid| cid.formatted.as_deref()).collect::<Vec<_>>().join("\n")
+        output
+            .cids
+            .iter()
+            .filter_map(|cid| cid.formatted.as_deref())
+            .collect::<Vec<_>>()
+            .join("\n")
     })?;
-    let bad: Vec<_> = output.cids.iter().filter_map(|cid| Some((&cid.given, cid.error.as_ref()?))).collect();
-    bad.iter().for_each(|(given, error)| context.note(&format!("{given}: {error}")));
-    if bad.is_empty() { Ok(()) } else { Err(Failure::Silent) }
+    let bad: Vec<_> = output
+        .cids
+        .iter()
+        .filter_map(|cid| Some((&cid.given, cid.error.as_ref()?)))
+        .collect();
+    bad.iter()
+        .for_each(|(given, error)| context.note(&format!("{given}: {error}")));
+    if bad.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Silent)
+    }
 }
 
 fn inspect(text: &str, context: &Context) -> Result<(), Failure> {
@@ -279,15 +339,25 @@ impl InspectOutput {
     fn text(&self) -> String {
         let implied = self.version == 0;
         let (codec, hash) = (&self.multicodec, &self.multihash);
-        let base = if implied { "implicit" } else { &self.multibase.prefix };
+        let base = if implied {
+            "implicit"
+        } else {
+            &self.multibase.prefix
+        };
         let mark = if implied { ", implicit" } else { "" };
         let v0 = match &self.cid_v0 {
             Some(text) => text.clone(),
             None if codec.name != "dag-pb" => {
-                format!("not possible, requires dag-pb (0x70), got {} (0x{:x})", codec.name, codec.code)
+                format!(
+                    "not possible, requires dag-pb (0x70), got {} (0x{:x})",
+                    codec.name, codec.code
+                )
             }
             None if hash.name != "sha2-256" => {
-                format!("not possible, requires sha2-256 (0x12), got {} (0x{:x})", hash.name, hash.code)
+                format!(
+                    "not possible, requires sha2-256 (0x12), got {} (0x{:x})",
+                    hash.name, hash.code
+                )
             }
             None => format!("not possible, requires 32-byte digest, got {}", hash.length),
         };
@@ -309,10 +379,22 @@ impl InspectOutput {
 }
 
 fn bases(args: &BasesArgs, context: &Context) -> Result<(), Failure> {
-    let base =
-        |(name, base): &(&'static str, multibase::Base)| Base { name, prefix: base.code(), code: base.code().into() };
-    let output = BasesOutput { bases: BASES.iter().map(base).collect() };
-    context.show(&output, || output.bases.iter().map(|base| base.text(args)).collect::<Vec<_>>().join("\n"))
+    let base = |(name, base): &(&'static str, multibase::Base)| Base {
+        name,
+        prefix: base.code(),
+        code: base.code().into(),
+    };
+    let output = BasesOutput {
+        bases: BASES.iter().map(base).collect(),
+    };
+    context.show(&output, || {
+        output
+            .bases
+            .iter()
+            .map(|base| base.text(args))
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 impl Base {
@@ -329,6 +411,12 @@ impl Base {
 }
 
 fn lines(all: &[Code], numeric: bool) -> String {
-    let line = |Code { name, code }: &Code| if numeric { format!("{code:5}  {name}") } else { name.clone() };
+    let line = |Code { name, code }: &Code| {
+        if numeric {
+            format!("{code:5}  {name}")
+        } else {
+            name.clone()
+        }
+    };
     all.iter().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -235,18 +235,40 @@ pub async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
-    let PutArgs { files, store_codec, input_codec, pin, hash, big } = args;
+    let PutArgs {
+        files,
+        store_codec,
+        input_codec,
+        pin,
+        hash,
+        big,
+    } = args;
     let client = big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
-    let cids = client.dag_put(&files, &PutOptions { input_codec, store_codec, hash, pin }).await?;
+    let cids = client
+        .dag_put(
+            &files,
+            &PutOptions {
+                input_codec,
+                store_codec,
+                hash,
+                pin,
+            },
+        )
+        .await?;
     node.close().await;
-    let output = PutOutput { cids: context.cids(&cids)? };
+    let output = PutOutput {
+        cids: context.cids(&cids)?,
+    };
     context.show(&output, || output.cids.join("\n"))
 }
 
 async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
     let node = reach::node(context, Need::Repo).await?;
-    let mut reply = node.client().dag_get(&path, args.output_codec.as_deref()).await?;
+    let mut reply = node
+        .client()
+        .dag_get(&path, args.output_codec.as_deref())
+        .await?;
     output::copy(&mut reply, |_| ()).await?;
     node.close().await;
     Ok(())
@@ -263,7 +285,10 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
         None if ContentPath::is_named(&path) => found.cid.cid.clone(),
         None => CidText::like(DagPath::root_text(&path)).of(&cid::parse(&found.cid.cid)?),
     };
-    let output = ResolveOutput { cid, rest: found.rem_path };
+    let output = ResolveOutput {
+        cid,
+        rest: found.rem_path,
+    };
     context.show(&output, || format!("{}{}", output.cid, output.rest))
 }
 
@@ -280,10 +305,16 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
         }
         Ok::<(), Failure>(())
     };
-    progress.while_counting(measuring, expected(node.client(), &paths)).await?;
+    progress
+        .while_counting(measuring, expected(node.client(), &paths))
+        .await?;
     drop(progress);
     node.close().await;
-    let dag = |dag: DagStatReply| DagSize { cid: dag.cid, bytes: dag.size, blocks: dag.num_blocks };
+    let dag = |dag: DagStatReply| DagSize {
+        cid: dag.cid,
+        bytes: dag.size,
+        blocks: dag.num_blocks,
+    };
     let output = StatOutput {
         dags: all.dag_stats.into_iter().map(dag).collect(),
         unique_blocks: all.unique_blocks,
@@ -296,8 +327,17 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
 
 impl StatOutput {
     fn text(&self) -> String {
-        let StatOutput { dags, unique_blocks, unique_bytes, shared_bytes, ratio } = self;
-        let dags: String = dags.iter().map(|dag| format!("{}\t{}\t{}\n", dag.cid, dag.blocks, dag.bytes)).collect();
+        let StatOutput {
+            dags,
+            unique_blocks,
+            unique_bytes,
+            shared_bytes,
+            ratio,
+        } = self;
+        let dags: String = dags
+            .iter()
+            .map(|dag| format!("{}\t{}\t{}\n", dag.cid, dag.blocks, dag.bytes))
+            .collect();
         let (total, shared) = (output::bytes(*unique_bytes), output::bytes(*shared_bytes));
         format!(
             "CID\tBlocks\tSize\n{dags}\nSummary\nTotal Size: {unique_bytes} ({total})\nUnique Blocks: {unique_blocks}\n\
@@ -313,7 +353,9 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let progress = Progress::new(context, args.progress, "exported", 1);
     let paths = [path];
     let exporting = output::copy(&mut reply, |done| progress.bytes(done));
-    progress.while_counting(exporting, expected(node.client(), &paths)).await?;
+    progress
+        .while_counting(exporting, expected(node.client(), &paths))
+        .await?;
     drop(progress);
     node.close().await;
     Ok(())
@@ -322,18 +364,35 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
 async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
-    let client = args.big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
-    let options = ImportOptions { pin_roots: args.pin_roots && !args.local_only, stats: true };
+    let client = args
+        .big
+        .apply(node.client().clone().with_timeout(context.timeout_or(None)));
+    let options = ImportOptions {
+        pin_roots: args.pin_roots && !args.local_only,
+        stats: true,
+    };
     let flag = match args.silent && args.progress.progress.is_none() {
-        true => ProgressArg { progress: Some(ProgressMode::No) },
+        true => ProgressArg {
+            progress: Some(ProgressMode::No),
+        },
         false => args.progress,
     };
     let progress = Progress::new(context, flag, "read", 1);
-    let counting = async { args.files.iter().try_fold(0, |sum, file| Some(sum + file.metadata().ok()?.len())) };
+    let counting = async {
+        args.files
+            .iter()
+            .try_fold(0, |sum, file| Some(sum + file.metadata().ok()?.len()))
+    };
     let importing = client.dag_import(&args.files, options, |done| progress.bytes(done));
     let mut lines = progress.while_counting(importing, counting).await?;
     drop(progress);
-    let (mut roots, mut read) = (Vec::new(), ImportStats { block_count: 0, block_bytes_count: 0 });
+    let (mut roots, mut read) = (
+        Vec::new(),
+        ImportStats {
+            block_count: 0,
+            block_bytes_count: 0,
+        },
+    );
     while let Some(ImportEvent { root, stats }) = lines.next().await? {
         roots.extend(root);
         read = stats.unwrap_or(read);
@@ -341,14 +400,26 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     node.close().await;
     let root = |ImportRoot { cid, pin_error_msg }| {
         let error = Some(pin_error_msg).filter(|text| !text.is_empty());
-        ImportedRoot { cid: cid.cid, pinned: error.is_none(), error }
+        ImportedRoot {
+            cid: cid.cid,
+            pinned: error.is_none(),
+            error,
+        }
     };
     let roots = roots.into_iter().map(root).collect();
-    let output = ImportOutput { roots, blocks: read.block_count, bytes: read.block_bytes_count };
+    let output = ImportOutput {
+        roots,
+        blocks: read.block_count,
+        bytes: read.block_bytes_count,
+    };
     if !args.silent {
         context.show(&output, || output.text(args.stats))?;
     }
-    match output.roots.iter().find_map(|root| Some((&root.cid, root.error.as_ref()?))) {
+    match output
+        .roots
+        .iter()
+        .find_map(|root| Some((&root.cid, root.error.as_ref()?)))
+    {
         None => Ok(()),
         Some((cid, error)) => Err(Failure::new(format!("pinning root {cid} failed: {error}"))),
     }
@@ -357,8 +428,12 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
 impl ImportOutput {
     fn text(&self, stats: bool) -> String {
         let pinned = self.roots.iter().filter(|root| root.pinned);
-        let mut lines: Vec<String> = pinned.map(|root| format!("Pinned root\t{}\tsuccess", root.cid)).collect();
-        lines.extend(stats.then(|| format!("Imported {} blocks ({} bytes)", self.blocks, self.bytes)));
+        let mut lines: Vec<String> = pinned
+            .map(|root| format!("Pinned root\t{}\tsuccess", root.cid))
+            .collect();
+        lines.extend(
+            stats.then(|| format!("Imported {} blocks ({} bytes)", self.blocks, self.bytes)),
+        );
         lines.join("\n")
     }
 }

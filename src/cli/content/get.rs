@@ -106,7 +106,9 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let progress = Progress::new(context, args.progress, "written", items.len());
     let (shown, args) = (&progress, &args);
     let mut coming = stream::iter(items.iter().enumerate())
-        .map(|(number, item)| async move { (item, get(client, item, args, shown.of(number)).await) })
+        .map(
+            |(number, item)| async move { (item, get(client, item, args, shown.of(number)).await) },
+        )
         .buffered(MAX_CONCURRENT);
     let (mut written, mut errors) = (Vec::new(), Errors::new(items.len()));
     let getting = async {
@@ -131,7 +133,10 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     }
     node.close().await;
     if !errors.all_failed() {
-        let output = GetOutput { last: written.last().cloned(), items: written };
+        let output = GetOutput {
+            last: written.last().cloned(),
+            items: written,
+        };
         context.show(&output, || output.text())?;
     }
     errors.end()
@@ -139,7 +144,9 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
 
 impl GetOutput {
     fn text(&self) -> String {
-        let line = |Written { path, size, files, .. }: &Written| match (files, bytes(*size)) {
+        let line = |Written {
+                        path, size, files, ..
+                    }: &Written| match (files, bytes(*size)) {
             (None, size) => format!("{path}: {size}"),
             (Some(1), size) => format!("{path}: 1 file, {size}"),
             (Some(files), size) => format!("{path}: {files} files, {size}"),
@@ -171,25 +178,35 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
         let out = if is_archive { named(out, args) } else { out };
         if !outputs.insert(out.clone()) {
             let out = out.display();
-            return Err(Failure::new(format!("two of these would be written to {out}; get them one by one with -o")));
+            return Err(Failure::new(format!(
+                "two of these would be written to {out}; get them one by one with -o"
+            )));
         }
         items.push(Item { path, out });
     }
     if let Some(folder) = folder {
-        fs::create_dir_all(folder).map_err(|e| Failure::new(format!("{}: {e}", folder.display())))?;
+        fs::create_dir_all(folder)
+            .map_err(|e| Failure::new(format!("{}: {e}", folder.display())))?;
     }
     Ok(items)
 }
 
 /// Whether a path ends with `/`, `.` or `..`, to which no extension can be added.
 fn names_folder(path: &std::path::Path) -> bool {
-    matches!(path.as_os_str().as_encoded_bytes().rsplit(|byte| *byte == b'/').next(), Some(b"" | b"." | b".."))
+    matches!(
+        path.as_os_str()
+            .as_encoded_bytes()
+            .rsplit(|byte| *byte == b'/')
+            .next(),
+        Some(b"" | b"." | b"..")
+    )
 }
 
 /// The name of an archive, with the same extensions as in Kubo.
 fn named(out: PathBuf, args: &GetArgs) -> PathBuf {
     let mut name = out.into_os_string();
-    let ends = |name: &std::ffi::OsString, end: &str| name.as_encoded_bytes().ends_with(end.as_bytes());
+    let ends =
+        |name: &std::ffi::OsString, end: &str| name.as_encoded_bytes().ends_with(end.as_bytes());
     if args.archive && !ends(&name, ".tar") && !ends(&name, ".tar.gz") {
         name.push(".tar");
     }
@@ -206,18 +223,33 @@ async fn get(
     mut progress: impl FnMut(u64) + Send,
 ) -> Result<Written, ClientError> {
     let out = item.out.clone();
-    let written = |size, files| Written { cid: item.path.clone(), path: item.out.display().to_string(), size, files };
+    let written = |size, files| Written {
+        cid: item.path.clone(),
+        path: item.out.display().to_string(),
+        size,
+        files,
+    };
     if !args.archive && !args.compress {
         let got = client.get(&item.path, &out, progress).await?;
         return Ok(written(got.bytes, Some(got.files + got.symlinks)));
     }
-    let compression = args.compress.then(|| args.compression_level.unwrap_or(DEFAULT_LEVEL));
+    let compression = args
+        .compress
+        .then(|| args.compression_level.unwrap_or(DEFAULT_LEVEL));
     let failed = |e| ClientError::file(&out, &e);
     if out.is_dir() {
         let reason = "there is a folder with this name; choose another path with -o";
         return Err(failed(io::Error::new(io::ErrorKind::IsADirectory, reason)));
     }
-    let mut reply = client.get_archive(&item.path, Archive { tar: args.archive, compression }).await?;
+    let mut reply = client
+        .get_archive(
+            &item.path,
+            Archive {
+                tar: args.archive,
+                compression,
+            },
+        )
+        .await?;
     let part = PartFile::new(&out, SHARED).map_err(failed)?;
     let mut size = 0;
     while let Some(piece) = reply.next().await? {

@@ -8,16 +8,23 @@ use crate::names::ContentPath;
 
 /// Runs add, get or pin with comma-separated arguments: 'ipfs add A,B' is 'add A B'.
 #[derive(Args, Debug)]
-#[command(after_help = "Arguments are processed in parallel, with or without --parallel.
+#[command(
+    after_help = "Arguments are processed in parallel, with or without --parallel.
 --pin-action add|rm|ls selects the pin command.
 
 Examples:
   ipfs-kit ipfs add notes.txt,report.txt --parallel
   ipfs-kit ipfs get CID,CID2 --parallel --output-dir downloads
-  ipfs-kit ipfs pin CID,CID2 --parallel --pin-action add")]
+  ipfs-kit ipfs pin CID,CID2 --parallel --pin-action add"
+)]
 pub struct IpfsArgs {
     /// The command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "COMMAND"
+    )]
     pub rest: Vec<OsString>,
 }
 
@@ -51,7 +58,13 @@ pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> 
 
 /// Splits an argument at its commas when every part is an existing file, or a content path.
 fn parts(text: &str, files: bool) -> Vec<OsString> {
-    let is = |part: &str| if files { Path::new(part).exists() } else { ContentPath::parse(part).is_ok() };
+    let is = |part: &str| {
+        if files {
+            Path::new(part).exists()
+        } else {
+            ContentPath::parse(part).is_ok()
+        }
+    };
     let whole = files && is(text);
     match !whole && text.split(',').all(is) {
         true => text.split(',').map(OsString::from).collect(),
@@ -68,24 +81,40 @@ mod tests {
     fn read(line: &str) -> String {
         let all: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let commands = ["add", "get", "pin", "cat"];
-        let at = all.iter().position(|word| commands.iter().any(|command| word == command)).unwrap();
+        let at = all
+            .iter()
+            .position(|word| commands.iter().any(|command| word == command))
+            .unwrap();
         let words = split_commas(all.clone(), &all[at..]);
-        words.iter().map(|word| word.to_str().unwrap()).collect::<Vec<_>>().join(" ")
+        words
+            .iter()
+            .map(|word| word.to_str().unwrap())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]
     fn only_lists_of_valid_arguments_are_split() {
         let two = format!("{CID},{CID}/a");
-        assert_eq!(read(&format!("x ipfs get {two} --parallel -o d")), format!("x get {CID} {CID}/a -o d"));
+        assert_eq!(
+            read(&format!("x ipfs get {two} --parallel -o d")),
+            format!("x get {CID} {CID}/a -o d")
+        );
         assert_eq!(
             read(&format!("x --repo r ipfs pin {two} --pin-action rm")),
             format!("x --repo r pin rm {CID} {CID}/a")
         );
-        assert_eq!(read(&format!("x ipfs pin --pin-action=add {two}")), format!("x pin add {CID} {CID}/a"));
+        assert_eq!(
+            read(&format!("x ipfs pin --pin-action=add {two}")),
+            format!("x pin add {CID} {CID}/a")
+        );
         assert_eq!(read("x ipfs --quiet add a"), "x --quiet add a");
         assert_eq!(read("x ipfs -- add a"), "x add a");
         // A name may have a comma in it.
-        assert_eq!(read(&format!("x ipfs get {CID}/a,b")), format!("x get {CID}/a,b"));
+        assert_eq!(
+            read(&format!("x ipfs get {CID}/a,b")),
+            format!("x get {CID}/a,b")
+        );
         assert_eq!(read("x ipfs add src,tests,docs"), "x add src tests docs");
         assert_eq!(read("x ipfs add src,missing"), "x add src,missing");
         assert_eq!(read("x ipfs cat --parallel"), "x cat");

@@ -72,11 +72,23 @@ pub enum PinFilter {
 }
 
 pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
-    list(LsArgs { paths: Vec::new(), which: args.which, names: true, name: None, stream: true }, context).await
+    list(
+        LsArgs {
+            paths: Vec::new(),
+            which: args.which,
+            names: true,
+            name: None,
+            stream: true,
+        },
+        context,
+    )
+    .await
 }
 
 pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
-    args.paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    args.paths
+        .iter()
+        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
     let kind = match args.which {
         PinFilter::Roots => "roots",
@@ -86,10 +98,19 @@ pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
         PinFilter::All => "all",
     };
     let mut listing = Listing::new(context);
-    let query = PinQuery { kind: kind.into(), paths: args.paths, names: args.names, name: args.name };
+    let query = PinQuery {
+        kind: kind.into(),
+        paths: args.paths,
+        names: args.names,
+        name: args.name,
+    };
     let mut lines = node.client().pins(&query).await?;
     while let Some(pin) = lines.next::<PinLine>().await? {
-        let pin = Pin { cid: pin.cid, kind: pin.kind, name: Some(pin.name).filter(|name| !name.is_empty()) };
+        let pin = Pin {
+            cid: pin.cid,
+            kind: pin.kind,
+            name: Some(pin.name).filter(|name| !name.is_empty()),
+        };
         listing.item(&pin, || pin.text(context.common.quiet))?;
     }
     listing.end()?;

@@ -84,20 +84,30 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
     let mut errors = Errors::new(paths.len());
-    let mut out = Out { listing: Listing::new(context), args: &args, quiet: context.common.quiet };
+    let mut out = Out {
+        listing: Listing::new(context),
+        args: &args,
+        quiet: context.common.quiet,
+    };
     let look = args.size || args.resolve_type;
     // In tasks of their own: a request that is not polled while another reply is printed could time out.
     let tasks = Tasks::new();
     let request = |path: String| {
         let (client, (reply, replied)) = (client.clone(), oneshot::channel());
-        let task = tasks.spawn("ls", async move { drop(reply.send(client.ls(&[path], look).await)) });
+        let task = tasks.spawn("ls", async move {
+            drop(reply.send(client.ls(&[path], look).await))
+        });
         let task = AbortOnDropHandle::new(task);
         replied.inspect(move |_| drop(task))
     };
-    let mut replies = stream::iter(paths.clone()).map(request).buffered(CONCURRENT_LISTINGS);
+    let mut replies = stream::iter(paths.clone())
+        .map(request)
+        .buffered(CONCURRENT_LISTINGS);
     for (number, path) in paths.iter().enumerate() {
         let reply = replies.next().await.and_then(Result::ok);
-        let listed = match reply.ok_or_else(|| Failure::new(format!("the request for {path} has failed")))? {
+        let listed = match reply
+            .ok_or_else(|| Failure::new(format!("the request for {path} has failed")))?
+        {
             Ok(entries) => {
                 out.begin(path, number, paths.len());
                 out.entries(path, entries).await?
@@ -126,19 +136,30 @@ impl Out<'_> {
     /// Prints the path and the column titles before the entries of a folder.
     fn begin(&mut self, path: &str, number: usize, all: usize) {
         if all > 1 && !self.quiet {
-            self.listing.remark(&format!("{}{path}:\n", if number > 0 { "\n" } else { "" }));
+            self.listing
+                .remark(&format!("{}{path}:\n", if number > 0 { "\n" } else { "" }));
         }
         if self.args.headers {
             let mut columns = vec!["CID"];
             columns.extend(self.args.size.then_some("Size"));
-            columns.extend(self.args.long.then_some(["Mode", "Modified"]).into_iter().flatten());
+            columns.extend(
+                self.args
+                    .long
+                    .then_some(["Mode", "Modified"])
+                    .into_iter()
+                    .flatten(),
+            );
             columns.push("Name");
             self.listing.remark(&format!("{}\n", columns.join("\t")));
         }
     }
 
     /// Prints the entries. An error of standard output ends the command, an error of the folder only this list.
-    async fn entries(&mut self, path: &str, mut entries: Entries) -> Result<Result<(), ClientError>, Failure> {
+    async fn entries(
+        &mut self,
+        path: &str,
+        mut entries: Entries,
+    ) -> Result<Result<(), ClientError>, Failure> {
         loop {
             let link = match entries.next().await {
                 Ok(Some((_, link))) => link,
@@ -146,7 +167,13 @@ impl Out<'_> {
                 Err(error) => return Ok(Err(error)),
             };
             let entry = Entry::new(path, link);
-            self.listing.item(&entry, || if self.quiet { entry.cid.clone() } else { entry.text(self.args) })?;
+            self.listing.item(&entry, || {
+                if self.quiet {
+                    entry.cid.clone()
+                } else {
+                    entry.text(self.args)
+                }
+            })?;
         }
     }
 }
@@ -174,15 +201,29 @@ impl Entry {
     fn text(&self, args: &LsArgs) -> String {
         let mut out = self.cid.clone();
         if args.size {
-            let size = self.size.map_or_else(|| "-".to_owned(), |size| size.to_string());
+            let size = self
+                .size
+                .map_or_else(|| "-".to_owned(), |size| size.to_string());
             out.push_str(&format!("\t{size}"));
         }
         if args.long {
-            let mode = self.mode.as_ref().map_or_else(|| "-".to_owned(), |mode| shown_mode(mode, self.kind));
-            out.push_str(&format!("\t{mode}\t{}", self.mtime.as_deref().unwrap_or("-")));
+            let mode = self
+                .mode
+                .as_ref()
+                .map_or_else(|| "-".to_owned(), |mode| shown_mode(mode, self.kind));
+            out.push_str(&format!(
+                "\t{mode}\t{}",
+                self.mtime.as_deref().unwrap_or("-")
+            ));
         }
         out.push('\t');
-        out.extend(self.name.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }));
+        out.extend(self.name.chars().flat_map(|c| {
+            if c.is_control() {
+                c.escape_default().collect()
+            } else {
+                vec![c]
+            }
+        }));
         if self.kind == "directory" {
             out.push('/');
         }

@@ -96,6 +96,8 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Block(args) => block::run(args, context).await,
         Command::Refs(args) => refs::run(args, context).await,
         Command::Cid(args) => cid::run(args, context),
-        Command::Ipfs(_) => Err(Failure::new("write 'ipfs' only once, before add, get or pin")),
+        Command::Ipfs(_) => Err(Failure::new(
+            "write 'ipfs' only once, before add, get or pin",
+        )),
     }
 }

@@ -179,9 +179,9 @@ impl Item for VerifiedPin {
 
 pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
-        None if args.add.paths.is_empty() => {
-            Err(Failure::new("name a CID to pin: 'ipfs-kit pin CID'; 'ipfs-kit pin --help' lists the other commands"))
-        }
+        None if args.add.paths.is_empty() => Err(Failure::new(
+            "name a CID to pin: 'ipfs-kit pin CID'; 'ipfs-kit pin --help' lists the other commands",
+        )),
         None => add(args.add, context).await,
         Some(PinCommand::Add(args)) => add(args, context).await,
         Some(PinCommand::Rm(args)) => unpin::remove(args, context).await,
@@ -198,9 +198,21 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let progress = Progress::new(context, args.progress, "fetched", paths.len());
     let client = node.client();
-    let fetcher = if args.outside { client.clone().with_outside() } else { client.clone() };
-    let pinning = fetcher.pin(&paths, recursive, args.name.as_deref(), |blocks, bytes| progress.blocks(blocks, bytes));
-    let counting = async { if recursive { expected(client, &paths).await } else { None } };
+    let fetcher = if args.outside {
+        client.clone().with_outside()
+    } else {
+        client.clone()
+    };
+    let pinning = fetcher.pin(&paths, recursive, args.name.as_deref(), |blocks, bytes| {
+        progress.blocks(blocks, bytes)
+    });
+    let counting = async {
+        if recursive {
+            expected(client, &paths).await
+        } else {
+            None
+        }
+    };
     let pins = progress.while_counting(pinning, counting).await;
     // Either all paths are pinned or none.
     paths.iter().for_each(|_| progress.item_done(pins.is_ok()));
@@ -209,27 +221,45 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     node.close().await;
     let kind = if recursive { "recursive" } else { "direct" };
     let pins: Vec<_> = pins.into_iter().map(|cid| Pinned { cid, kind }).collect();
-    let output = PinOutput { last: pins.last().cloned(), pins };
+    let output = PinOutput {
+        last: pins.last().cloned(),
+        pins,
+    };
     context.show(&output, || output.text())
 }
 
 impl PinOutput {
     fn text(&self) -> String {
-        self.pins.iter().map(|pin| format!("pinned {} {}ly", pin.cid, pin.kind)).collect::<Vec<_>>().join("\n")
+        self.pins
+            .iter()
+            .map(|pin| format!("pinned {} {}ly", pin.cid, pin.kind))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
 /// The paths given, else the lines of standard input; each must be one.
 pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
     if paths.is_empty() && !std::io::stdin().is_terminal() {
-        let lines = std::io::stdin().lock().lines().collect::<Result<Vec<_>, _>>();
+        let lines = std::io::stdin()
+            .lock()
+            .lines()
+            .collect::<Result<Vec<_>, _>>();
         let lines = lines.map_err(|e| Failure::new(format!("standard input: {e}")))?;
-        paths = lines.iter().map(|line| line.trim().to_owned()).filter(|line| !line.is_empty()).collect();
+        paths = lines
+            .iter()
+            .map(|line| line.trim().to_owned())
+            .filter(|line| !line.is_empty())
+            .collect();
     }
     if paths.is_empty() {
-        return Err(Failure::new("name at least one CID, or send CIDs on standard input, one a line"));
+        return Err(Failure::new(
+            "name at least one CID, or send CIDs on standard input, one a line",
+        ));
     }
-    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    paths
+        .iter()
+        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
     Ok(paths)
 }
 
@@ -238,7 +268,9 @@ pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
     let mut paths = paths_or_stdin(path.into_iter().collect())?;
     match paths.len() {
         1 => Ok(paths.remove(0)),
-        n => Err(Failure::new(format!("standard input has {n} CIDs, but this command takes one: try 'xargs -n 1'"))),
+        n => Err(Failure::new(format!(
+            "standard input has {n} CIDs, but this command takes one: try 'xargs -n 1'"
+        ))),
     }
 }
 
@@ -250,17 +282,30 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let pins = client.pin_update(from, to, unpin).await?;
     node.close().await;
-    let (from, to) = (pins.first().map_or(from, String::as_str), pins.last().map_or(to, String::as_str));
-    let output = UpdateOutput { from: from.into(), to: to.into(), unpinned: unpin };
+    let (from, to) = (
+        pins.first().map_or(from, String::as_str),
+        pins.last().map_or(to, String::as_str),
+    );
+    let output = UpdateOutput {
+        from: from.into(),
+        to: to.into(),
+        unpinned: unpin,
+    };
     context.show(&output, || format!("updated {from} to {to}"))
 }
 
 async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
-    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    paths
+        .iter()
+        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
     // Complete pins have no lines.
     let client = node.client().clone();
-    let client = if context.common.timeout.is_some() { client } else { client.with_node_timeout() };
+    let client = if context.common.timeout.is_some() {
+        client
+    } else {
+        client.with_node_timeout()
+    };
     let mut lines = client.pin_verify(paths, context.common.verbose).await?;
     let mut listing = Listing::new(context);
     let mut broken = 0;
@@ -272,8 +317,19 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
             Err(error) => break Err(error),
         };
         broken += u64::from(!line.ok);
-        let bad = line.bad_nodes.into_iter().map(|node| BadBlock { cid: node.cid, error: node.err }).collect();
-        let pin = VerifiedPin { cid: line.cid, ok: line.ok, bad };
+        let bad = line
+            .bad_nodes
+            .into_iter()
+            .map(|node| BadBlock {
+                cid: node.cid,
+                error: node.err,
+            })
+            .collect();
+        let pin = VerifiedPin {
+            cid: line.cid,
+            ok: line.ok,
+            bad,
+        };
         listing.item(&pin, || pin.text(context.common.quiet))?;
     };
     listing.end()?;
@@ -281,16 +337,24 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
     outcome?;
 
     if paths.is_empty() {
-        context.note("did not read direct pins, the files tree, unpinned blocks, or copies on other members");
+        context.note(
+            "did not read direct pins, the files tree, unpinned blocks, or copies on other members",
+        );
     }
     if broken > 0 {
         context.note("did not read the blocks below those that are missing or damaged");
     }
 
-    let of = if paths.is_empty() { "recursive pins" } else { "DAGs named" };
+    let of = if paths.is_empty() {
+        "recursive pins"
+    } else {
+        "DAGs named"
+    };
     match broken {
         0 => Ok(()),
-        n => Err(Failure::new(format!("{n} of the {of} are broken; 'pin add' fetches what is missing"))),
+        n => Err(Failure::new(format!(
+            "{n} of the {of} are broken; 'pin add' fetches what is missing"
+        ))),
     }
 }
 
@@ -300,7 +364,10 @@ impl VerifiedPin {
             _ if quiet => self.cid.clone(),
             true => format!("{} ok", self.cid),
             false => {
-                let bad = self.bad.iter().map(|block| format!("\n  {}: {}", block.cid, block.error));
+                let bad = self
+                    .bad
+                    .iter()
+                    .map(|block| format!("\n  {}: {}", block.cid, block.error));
                 format!("{} broken{}", self.cid, bad.collect::<String>())
             }
         }

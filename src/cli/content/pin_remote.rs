@@ -83,8 +83,14 @@ pub struct Selection {
 
 impl Selection {
     fn query(&self) -> Vec<(&'static str, &str)> {
-        let lists = [("name", self.name.as_slice()), ("cid", &self.cid), ("status", &self.status)];
-        let pairs = lists.into_iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value.as_str())));
+        let lists = [
+            ("name", self.name.as_slice()),
+            ("cid", &self.cid),
+            ("status", &self.status),
+        ];
+        let pairs = lists
+            .into_iter()
+            .flat_map(|(name, values)| values.iter().map(move |value| (name, value.as_str())));
         pairs.chain([("service", self.service.as_str())]).collect()
     }
 }
@@ -162,15 +168,39 @@ struct Service {
 }
 
 impl Service {
-    fn of(RemoteService { service, api_endpoint, stat }: RemoteService) -> Service {
-        let (count, error) = stat.map(|stat| (stat.pin_count, stat.error)).unwrap_or_default();
-        let pins = count.map(|PinCount { queued, pinning, pinned, failed }| vec![queued, pinning, pinned, failed]);
-        Service { service, endpoint: api_endpoint, pins, error }
+    fn of(
+        RemoteService {
+            service,
+            api_endpoint,
+            stat,
+        }: RemoteService,
+    ) -> Service {
+        let (count, error) = stat
+            .map(|stat| (stat.pin_count, stat.error))
+            .unwrap_or_default();
+        let pins = count.map(
+            |PinCount {
+                 queued,
+                 pinning,
+                 pinned,
+                 failed,
+             }| vec![queued, pinning, pinned, failed],
+        );
+        Service {
+            service,
+            endpoint: api_endpoint,
+            pins,
+            error,
+        }
     }
 
     fn text(&self) -> String {
         let mut words = vec![self.service.clone(), self.endpoint.clone()];
-        words.extend(self.pins.iter().map(|counts| Vec::from_iter(counts.iter().map(u64::to_string)).join("/")));
+        words.extend(
+            self.pins
+                .iter()
+                .map(|counts| Vec::from_iter(counts.iter().map(u64::to_string)).join("/")),
+        );
         words.extend(self.error.iter().map(|error| format!("invalid: {error}")));
         printable(&words.join(" "))
     }
@@ -185,7 +215,12 @@ pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failur
     // The node limits each of its calls, and a service may take hours to pin.
     let client = &node.client().clone().with_timeout(context.timeout_or(None));
     let result = match command {
-        RemoteCommand::Add { path, service, name, background } => {
+        RemoteCommand::Add {
+            path,
+            service,
+            name,
+            background,
+        } => {
             let mut query = vec![("arg", path.as_str()), ("service", &service)];
             query.extend(name.as_deref().map(|name| ("name", name)));
             query.extend((background == Some(true)).then_some(("background", "true")));
@@ -199,15 +234,29 @@ pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failur
     result
 }
 
-async fn add(client: &Client, context: &Context, query: &[(&'static str, &str)]) -> Result<(), Failure> {
-    let reply = with_waiting_line(context, "the service", client.call_kubo("/api/v0/pin/remote/add", query)).await?;
+async fn add(
+    client: &Client,
+    context: &Context,
+    query: &[(&'static str, &str)],
+) -> Result<(), Failure> {
+    let reply = with_waiting_line(
+        context,
+        "the service",
+        client.call_kubo("/api/v0/pin/remote/add", query),
+    )
+    .await?;
     let pin = Pin::of(reply.json().await?);
     let [cid, status, name] = pin.cells();
-    context.show(&pin, || format!("CID:    {cid}\nName:   {name}\nStatus: {status}"))
+    context.show(&pin, || {
+        format!("CID:    {cid}\nName:   {name}\nStatus: {status}")
+    })
 }
 
 async fn list(client: &Client, context: &Context, selection: &Selection) -> Result<(), Failure> {
-    let mut pins = client.call_kubo("/api/v0/pin/remote/ls", &selection.query()).await?.lines();
+    let mut pins = client
+        .call_kubo("/api/v0/pin/remote/ls", &selection.query())
+        .await?
+        .lines();
     let mut listing = Listing::new(context);
     while let Some(pin) = pins.next().await?.map(Pin::of) {
         listing.item(&pin, || pin.cells().join("\t"))?;
@@ -216,39 +265,77 @@ async fn list(client: &Client, context: &Context, selection: &Selection) -> Resu
 }
 
 /// Kubo's route does not say what it has removed.
-async fn remove(client: &Client, context: &Context, selection: &Selection, force: bool) -> Result<(), Failure> {
+async fn remove(
+    client: &Client,
+    context: &Context,
+    selection: &Selection,
+    force: bool,
+) -> Result<(), Failure> {
     let (mut query, mut removed) = (selection.query(), Vec::new());
-    let mut pins = client.call_kubo("/api/v0/pin/remote/ls", &query).await?.lines();
+    let mut pins = client
+        .call_kubo("/api/v0/pin/remote/ls", &query)
+        .await?
+        .lines();
     while let Some(pin) = pins.next().await? {
         removed.push(Pin::of(pin));
     }
     if removed.is_empty() {
-        context.note("no pin matches; those that are not pinned yet need --status queued,pinning,failed");
+        context.note(
+            "no pin matches; those that are not pinned yet need --status queued,pinning,failed",
+        );
     } else {
         query.extend(force.then_some(("force", "true")));
         client.call_kubo("/api/v0/pin/remote/rm", &query).await?;
     }
     let mut listing = Listing::new(context);
-    removed.iter().try_for_each(|pin| listing.item(pin, || format!("unpinned {}", printable(&pin.cid))))?;
+    removed
+        .iter()
+        .try_for_each(|pin| listing.item(pin, || format!("unpinned {}", printable(&pin.cid))))?;
     listing.end()
 }
 
-async fn service(client: &Client, context: &Context, command: ServiceCommand) -> Result<(), Failure> {
+async fn service(
+    client: &Client,
+    context: &Context,
+    command: ServiceCommand,
+) -> Result<(), Failure> {
     let (verb, service) = match command {
-        ServiceCommand::Add { service, endpoint, key } => {
+        ServiceCommand::Add {
+            service,
+            endpoint,
+            key,
+        } => {
             let key = key.map_or_else(|| read_key(context), Ok)?;
-            let query = [("arg", service.as_str()), ("arg", &endpoint), ("arg", key.trim())];
-            client.call_kubo("/api/v0/pin/remote/service/add", &query).await?;
+            let query = [
+                ("arg", service.as_str()),
+                ("arg", &endpoint),
+                ("arg", key.trim()),
+            ];
+            client
+                .call_kubo("/api/v0/pin/remote/service/add", &query)
+                .await?;
             ("added", service)
         }
         ServiceCommand::Rm { service } => {
-            client.call_kubo("/api/v0/pin/remote/service/rm", &[("arg", &service)]).await?;
+            client
+                .call_kubo("/api/v0/pin/remote/service/rm", &[("arg", &service)])
+                .await?;
             ("removed", service)
         }
         ServiceCommand::Ls { stat } => {
-            let reply = client.call_kubo("/api/v0/pin/remote/service/ls", &[("stat", &stat.to_string())]).await?;
-            let (all, mut listing) = (reply.json::<RemoteServices>().await?.remote_services, Listing::new(context));
-            all.into_iter().map(Service::of).try_for_each(|service| listing.item(&service, || service.text()))?;
+            let reply = client
+                .call_kubo(
+                    "/api/v0/pin/remote/service/ls",
+                    &[("stat", &stat.to_string())],
+                )
+                .await?;
+            let (all, mut listing) = (
+                reply.json::<RemoteServices>().await?.remote_services,
+                Listing::new(context),
+            );
+            all.into_iter()
+                .map(Service::of)
+                .try_for_each(|service| listing.item(&service, || service.text()))?;
             return listing.end();
         }
     };
@@ -259,7 +346,11 @@ async fn service(client: &Client, context: &Context, command: ServiceCommand) ->
 fn read_key(context: &Context) -> Result<String, Failure> {
     context.note_stdin(&["-".into()]);
     let mut bytes = Vec::new();
-    let read = std::io::stdin().take(MAX_KEY_FILE_BYTES).read_to_end(&mut bytes);
-    read.map_err(|error| Failure::new(format!("cannot read the key from standard input: {error}")))?;
+    let read = std::io::stdin()
+        .take(MAX_KEY_FILE_BYTES)
+        .read_to_end(&mut bytes);
+    read.map_err(|error| {
+        Failure::new(format!("cannot read the key from standard input: {error}"))
+    })?;
     Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }

@@ -52,16 +52,41 @@ struct RefsOutput {
 
 pub async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
     let local = args.paths == ["local"];
-    let paths = if local { Vec::new() } else { paths_or_stdin(args.paths)? };
+    let paths = if local {
+        Vec::new()
+    } else {
+        paths_or_stdin(args.paths)?
+    };
     let node = reach::node(context, Need::Repo).await?;
     let mut lines = if local {
         node.client().refs_local().await?
     } else {
-        let RefsArgs { template: format, edges, unique, recursive, max_depth, .. } = args;
+        let RefsArgs {
+            template: format,
+            edges,
+            unique,
+            recursive,
+            max_depth,
+            ..
+        } = args;
         let max_depth = max_depth.and_then(|depth| u32::try_from(depth).ok());
-        node.client().refs(&paths, &RefsOptions { recursive, unique, edges, format, max_depth }).await?
+        node.client()
+            .refs(
+                &paths,
+                &RefsOptions {
+                    recursive,
+                    unique,
+                    edges,
+                    format,
+                    max_depth,
+                },
+            )
+            .await?
     };
-    let mut output = RefsOutput { refs: Vec::new(), errors: Vec::new() };
+    let mut output = RefsOutput {
+        refs: Vec::new(),
+        errors: Vec::new(),
+    };
     while let Some(RefLine { reference, err }) = lines.next().await? {
         match context.common.format {
             _ if !err.is_empty() => output.errors.push(err),

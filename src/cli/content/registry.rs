@@ -28,11 +28,13 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
-#[command(after_help = "A version is NAME (the latest), NAME@NUMBER, NAME@ALIAS or NAME@ID.
+#[command(
+    after_help = "A version is NAME (the latest), NAME@NUMBER, NAME@ALIAS or NAME@ID.
 
 Examples:
   ipfs-kit dataset push pets photos
-  ipfs-kit model pull classifier@production")]
+  ipfs-kit model pull classifier@production"
+)]
 pub struct RegistryArgs {
     #[command(subcommand)]
     command: Command,
@@ -142,13 +144,23 @@ struct PushArgs {
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
-    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("write it as NAME=VALUE")?;
+    let (name, value) = text
+        .split_once('=')
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or("write it as NAME=VALUE")?;
     Ok((name.into(), value.into()))
 }
 
 fn metric(text: &str) -> Result<(String, f64), &'static str> {
     let (name, value) = pair(text)?;
-    Ok((name, value.parse::<f64>().ok().filter(|value| value.is_finite()).ok_or("write a number such as 0.93")?))
+    Ok((
+        name,
+        value
+            .parse::<f64>()
+            .ok()
+            .filter(|value| value.is_finite())
+            .ok_or("write a number such as 0.93")?,
+    ))
 }
 
 pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
@@ -158,7 +170,12 @@ pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Res
     done
 }
 
-async fn call(kind: Collection, command: Command, client: &Client, context: &Context) -> Result<(), Failure> {
+async fn call(
+    kind: Collection,
+    command: Command,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     match command {
         Command::Push(args) => {
             let version = push(kind, *args, client, context).await?;
@@ -167,9 +184,13 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
         }
         Command::Pull(args) => pull::run(kind, args, client, context).await,
         Command::Ls => {
-            let list: List = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
+            let list: List = client
+                .get_json("/api/v1/registry", &[("kind", kind.name())])
+                .await?;
             warn(context, &list.warnings);
-            context.show(&list, || Vec::from_iter(list.versions.iter().map(line)).join("\n"))
+            context.show(&list, || {
+                Vec::from_iter(list.versions.iter().map(line)).join("\n")
+            })
         }
         Command::Log { name } => {
             let query = [("kind", kind.name()), ("arg", name.as_str())];
@@ -177,23 +198,50 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
             warn(context, &log.warnings);
             context.show(&log, || log_text(&log))
         }
-        Command::Tag { reference, alias, remove } => {
-            let request = RegistryTag { kind, reference, alias, remove };
+        Command::Tag {
+            reference,
+            alias,
+            remove,
+        } => {
+            let request = RegistryTag {
+                kind,
+                reference,
+                alias,
+                remove,
+            };
             let version: Version = client.post_json("/api/v1/registry/tag", &request).await?;
             warn(context, &version.warnings);
             context.show(&version, || line(&version))
         }
         Command::Diff { from, to } => {
-            let query = [("kind", kind.name()), ("from", from.as_str()), ("to", to.as_str())];
+            let query = [
+                ("kind", kind.name()),
+                ("from", from.as_str()),
+                ("to", to.as_str()),
+            ];
             let client = client.clone().with_timeout(context.timeout_or(None));
             let diff: Diff = client.get_json("/api/v1/registry/diff", &query).await?;
             warn(context, &diff.warnings);
             context.show(&diff, || diff_text(&diff))
         }
-        Command::Rm { reference, all, force } => {
-            let request = RegistryRemoval { kind, reference, all, force };
+        Command::Rm {
+            reference,
+            all,
+            force,
+        } => {
+            let request = RegistryRemoval {
+                kind,
+                reference,
+                all,
+                force,
+            };
             let reply: RegistryRemoved = client.post_json("/api/v1/registry/rm", &request).await?;
-            let lines = Vec::from_iter(reply.removed.iter().map(|version| format!("removed {}", version.reference)));
+            let lines = Vec::from_iter(
+                reply
+                    .removed
+                    .iter()
+                    .map(|version| format!("removed {}", version.reference)),
+            );
             context.show(&reply, || lines.join("\n"))
         }
     }
@@ -212,7 +260,11 @@ async fn upload_files(
     context: &Context,
 ) -> Result<Uploaded, Failure> {
     let is_stdin = args.path.as_os_str() == "-";
-    let survey = if is_stdin { None } else { Some(Survey::of(&args.path, args.hidden).await?) };
+    let survey = if is_stdin {
+        None
+    } else {
+        Some(Survey::of(&args.path, args.hidden).await?)
+    };
     let left_out = survey.as_ref().and_then(Survey::warning);
     let scan = survey.map(|survey| survey.scan);
 
@@ -223,25 +275,54 @@ async fn upload_files(
 
     // A folder around a file keeps its name.
     let wrap = args.path.is_file();
-    let options = AddOptions { walk: walk_options(args.hidden), wrap, pin: false, ..Default::default() };
+    let options = AddOptions {
+        walk: walk_options(args.hidden),
+        wrap,
+        pin: false,
+        ..Default::default()
+    };
     let version_of = Some(format!("{kind}:{}", args.name));
-    let how =
-        upload::incremental(context, args.rehash, UploadRequest { version_of, cluster: true, ..Default::default() });
+    let how = upload::incremental(
+        context,
+        args.rehash,
+        UploadRequest {
+            version_of,
+            cluster: true,
+            ..Default::default()
+        },
+    );
 
     let client = client.clone().for_push();
     let paths = std::slice::from_ref(&args.path);
-    let mut uploaded = client.add_incremental(paths, &options, &how, scan, progress.of(0)).await?;
+    let mut uploaded = client
+        .add_incremental(paths, &options, &how, scan, progress.of(0))
+        .await?;
     uploaded.warnings.extend(left_out);
     Ok(uploaded)
 }
 
-async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
-    let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
-    let stored = args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
+async fn push(
+    kind: Collection,
+    args: PushArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<Version, Failure> {
+    let client = client
+        .clone()
+        .with_timeout(context.timeout_or(None))
+        .without_cid_base();
+    let stored = args
+        .path
+        .to_str()
+        .filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
     let (content, lease_owner, warnings) = match stored {
         Some(stored) => (stored.to_owned(), None, Vec::new()),
         None => {
-            let Uploaded { added, lease_owner, warnings } = upload_files(kind, &args, &client, context).await?;
+            let Uploaded {
+                added,
+                lease_owner,
+                warnings,
+            } = upload_files(kind, &args, &client, context).await?;
             (added.cid, lease_owner, warnings)
         }
     };
@@ -254,7 +335,12 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
         aliases: args.alias.into_iter().collect(),
     };
 
-    let request = RegistryPush { kind, content, version, no_wait: args.no_wait };
+    let request = RegistryPush {
+        kind,
+        content,
+        version,
+        no_wait: args.no_wait,
+    };
     let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
     if let Some(owner) = lease_owner {
         upload::end_lease(&client, &owner, context).await;
@@ -264,9 +350,15 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
 }
 
 fn line(found: &Version) -> String {
-    let Version { name, version, cid, .. } = found;
+    let Version {
+        name, version, cid, ..
+    } = found;
     let (size, time) = (bytes(found.size.unwrap_or(0)), time::utc(found.created_ms));
-    let aliases = if found.aliases.is_empty() { String::new() } else { format!("  ({})", found.aliases.join(", ")) };
+    let aliases = if found.aliases.is_empty() {
+        String::new()
+    } else {
+        format!("  ({})", found.aliases.join(", "))
+    };
     format!("{name}@{version}  {cid}  {size}  {time}{aliases}")
 }
 
@@ -276,20 +368,45 @@ fn log_text(log: &Log) -> String {
         lines.push(line(version));
         lines.extend(version.message.iter().map(|message| format!("  {message}")));
         lines.push(format!("  id      {}", version.id));
-        lines.extend(version.metrics.iter().map(|(name, value)| format!("  metric  {name}={value}")));
-        lines.extend(version.params.iter().map(|(name, value)| format!("  param   {name}={value}")));
-        let sources = version.sources.iter().map(|source| source.reference.as_ref().unwrap_or(&source.cid));
+        lines.extend(
+            version
+                .metrics
+                .iter()
+                .map(|(name, value)| format!("  metric  {name}={value}")),
+        );
+        lines.extend(
+            version
+                .params
+                .iter()
+                .map(|(name, value)| format!("  param   {name}={value}")),
+        );
+        let sources = version
+            .sources
+            .iter()
+            .map(|source| source.reference.as_ref().unwrap_or(&source.cid));
         lines.extend(sources.map(|source| format!("  from    {source}")));
-        lines.extend(version.warnings.iter().map(|warning| format!("  warning {warning}")));
+        lines.extend(
+            version
+                .warnings
+                .iter()
+                .map(|warning| format!("  warning {warning}")),
+        );
     }
     for moved in &log.moves {
-        let version = log.versions.iter().find(|version| Some(&version.id) == moved.id.as_ref());
+        let version = log
+            .versions
+            .iter()
+            .find(|version| Some(&version.id) == moved.id.as_ref());
         let target = match (version, &moved.id) {
             (Some(version), _) => format!("-> {}", version.version),
             (None, Some(_)) => "-> a removed version".into(),
             (None, None) => "removed".into(),
         };
-        lines.push(format!("{}  {} {target}", time::utc(moved.created_ms), moved.alias));
+        lines.push(format!(
+            "{}  {} {target}",
+            time::utc(moved.created_ms),
+            moved.alias
+        ));
     }
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }
@@ -297,15 +414,29 @@ fn log_text(log: &Log) -> String {
 fn diff_text(diff: &Diff) -> String {
     let mut lines = Vec::new();
     for file in &diff.files {
-        let sizes =
-            ValueChange { name: file.path.clone(), from: file.from_size.map(bytes), to: file.to_size.map(bytes) };
+        let sizes = ValueChange {
+            name: file.path.clone(),
+            from: file.from_size.map(bytes),
+            to: file.to_size.map(bytes),
+        };
         lines.push(change_line("file", &sizes));
     }
-    lines.extend(diff.metrics.iter().map(|change| change_line("metric", change)));
-    lines.extend(diff.params.iter().map(|change| change_line("param", change)));
+    lines.extend(
+        diff.metrics
+            .iter()
+            .map(|change| change_line("metric", change)),
+    );
+    lines.extend(
+        diff.params
+            .iter()
+            .map(|change| change_line("param", change)),
+    );
 
     if lines.is_empty() {
-        return format!("{} and {} have the same files, metrics and parameters", diff.from, diff.to);
+        return format!(
+            "{} and {} have the same files, metrics and parameters",
+            diff.from, diff.to
+        );
     }
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }

@@ -31,20 +31,31 @@ struct ResolveOutput {
 }
 
 /// The CID of an argument `CID[/PATH]`, for routes that take no paths.
-pub async fn cid_of(client: &Client, context: &Context, argument: String) -> Result<String, ClientError> {
+pub async fn cid_of(
+    client: &Client,
+    context: &Context,
+    argument: String,
+) -> Result<String, ClientError> {
     if !argument.contains('/') {
         return Ok(argument);
     }
     // As the folder links to it: another version of a CID is another pin.
     let client = client.clone().without_cid_base();
-    let resolved = with_waiting_line(context, "the folders of the path", client.resolve(&argument)).await?;
+    let resolved = with_waiting_line(
+        context,
+        "the folders of the path",
+        client.resolve(&argument),
+    )
+    .await?;
     Ok(resolved.trim_start_matches("/ipfs/").to_owned())
 }
 
 pub async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
     let node = reach::node(context, Need::Repo).await?;
-    let output = ResolveOutput { path: node.client().resolve(&path).await? };
+    let output = ResolveOutput {
+        path: node.client().resolve(&path).await?,
+    };
     node.close().await;
     context.show(&output, || output.path.clone())
 }

@@ -34,20 +34,29 @@ fn seconds(text: &str) -> Result<NonZeroU64, &'static str> {
 
 pub async fn run(args: ShareArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let request = ShareRequest { path: args.path, ttl_seconds: args.ttl };
+    let request = ShareRequest {
+        path: args.path,
+        ttl_seconds: args.ttl,
+    };
     let link: SharedLink = node.client().post_json("/api/v1/share", &request).await?;
-    context.show(&link, || link.url.clone().unwrap_or_else(|| link.path.clone()))?;
+    context.show(&link, || {
+        link.url.clone().unwrap_or_else(|| link.path.clone())
+    })?;
 
     match link.expires_ms {
-        Some(end) => {
-            context.note(&format!("note: anyone with this link can read the content until {}", time::utc(end)))
-        }
+        Some(end) => context.note(&format!(
+            "note: anyone with this link can read the content until {}",
+            time::utc(end)
+        )),
         None => context.note("note: this node's content is public, so the link does not expire"),
     }
     match &link.url {
-        None => context.note("note: this node has no gateway; put the address of another before the path"),
+        None => context
+            .note("note: this node has no gateway; put the address of another before the path"),
         Some(url) if url.contains("//127.0.0.1:") || url.contains("//[::1]:") => {
-            context.note("note: for other machines, replace the host by one at which they reach a gateway");
+            context.note(
+                "note: for other machines, replace the host by one at which they reach a gateway",
+            );
         }
         Some(_) => {}
     }

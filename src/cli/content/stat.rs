@@ -40,8 +40,9 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
     let (mut stats, mut errors) = (Vec::new(), Errors::new(paths.len()));
-    let mut coming =
-        stream::iter(&paths).map(|path| async move { (path, client.stat(path).await) }).buffered(MAX_CONCURRENT);
+    let mut coming = stream::iter(&paths)
+        .map(|path| async move { (path, client.stat(path).await) })
+        .buffered(MAX_CONCURRENT);
     while let Some((path, stat)) = coming.next().await {
         match stat {
             Ok(stat) => stats.push(stat),
@@ -51,7 +52,10 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     drop(coming);
     node.close().await;
     if !errors.all_failed() {
-        let output = StatOutput { last: stats.last().cloned(), stats };
+        let output = StatOutput {
+            last: stats.last().cloned(),
+            stats,
+        };
         context.show(&output, || output.text())?;
     }
     errors.end()
@@ -68,7 +72,12 @@ fn text(stat: &NodeStatReply) -> String {
     if let Some(size) = stat.size {
         out.push_str(&format!("Size: {size}\n"));
     }
-    let whole = stat.cumulative_size.map_or_else(|| "unknown".into(), |size| size.to_string());
-    out.push_str(&format!("BlockSize: {}\nCumulativeSize: {whole}\nLinks: {}", stat.block_size, stat.links));
+    let whole = stat
+        .cumulative_size
+        .map_or_else(|| "unknown".into(), |size| size.to_string());
+    out.push_str(&format!(
+        "BlockSize: {}\nCumulativeSize: {whole}\nLinks: {}",
+        stat.block_size, stat.links
+    ));
     out
 }

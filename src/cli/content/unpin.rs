@@ -39,7 +39,14 @@ pub struct RmArgs {
 }
 
 pub async fn run(args: UnpinArgs, context: &Context) -> Result<(), Failure> {
-    remove(RmArgs { paths: args.paths, recursive: true }, context).await
+    remove(
+        RmArgs {
+            paths: args.paths,
+            recursive: true,
+        },
+        context,
+    )
+    .await
 }
 
 pub async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
@@ -47,6 +54,16 @@ pub async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let removed = node.client().unpin(&paths, args.recursive).await?;
     node.close().await;
-    let output = UnpinOutput { cid: removed.last().cloned().unwrap_or_default(), pins: removed };
-    context.show(&output, || output.pins.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n"))
+    let output = UnpinOutput {
+        cid: removed.last().cloned().unwrap_or_default(),
+        pins: removed,
+    };
+    context.show(&output, || {
+        output
+            .pins
+            .iter()
+            .map(|cid| format!("unpinned {cid}"))
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }

@@ -5,7 +5,10 @@ use clap::Args;
 use super::resolve::cid_of;
 use crate::{
     base::time,
-    cli::{Context, Failure, Need, cluster::names::Names, json_help, output::printable::printable, reach},
+    cli::{
+        Context, Failure, Need, cluster::names::Names, json_help, output::printable::printable,
+        reach,
+    },
     http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply},
 };
 
@@ -26,7 +29,9 @@ pub async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client();
     let reading = async {
         let cid = cid_of(client, context, args.path).await?;
-        client.get_json::<WhyReply>("/api/v1/why", &[("cid", &cid)]).await
+        client
+            .get_json::<WhyReply>("/api/v1/why", &[("cid", &cid)])
+            .await
     };
     let reply = reading.await;
     let names = Names::read(client).await;
@@ -34,7 +39,11 @@ pub async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
 
     let reply = reply?;
     context.show(&reply, || names.substitute(&text(&reply)))?;
-    if reply.gaps.is_empty() { Ok(()) } else { Err(Failure::new(names.substitute(&reply.gaps.join("\n")))) }
+    if reply.gaps.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(names.substitute(&reply.gaps.join("\n"))))
+    }
 }
 
 fn text(reply: &WhyReply) -> String {
@@ -44,7 +53,11 @@ fn text(reply: &WhyReply) -> String {
         lines.push("on this node:".into());
     }
     for hold in &reply.node {
-        lines.push(format!("  {}{}", owner_text(&hold.owner), inside_text(hold.inside.as_deref())));
+        lines.push(format!(
+            "  {}{}",
+            owner_text(&hold.owner),
+            inside_text(hold.inside.as_deref())
+        ));
     }
 
     if lines.is_empty() {
@@ -53,18 +66,41 @@ fn text(reply: &WhyReply) -> String {
     if reply.node.is_empty() && reply.stored {
         lines.push("this node stores it without a hold; 'ipfs-kit repo gc' removes it here".into());
     }
-    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+    lines
+        .iter()
+        .map(|line| printable(line))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn cluster_lines(root: &HeldRoot) -> Vec<String> {
-    let mut lines = vec![format!("in the cluster{}:", inside_text(root.inside.as_deref()))];
-    lines.extend(root.holds.iter().map(|hold| format!("  {}", hold_text(hold))));
+    let mut lines = vec![format!(
+        "in the cluster{}:",
+        inside_text(root.inside.as_deref())
+    )];
+    lines.extend(
+        root.holds
+            .iter()
+            .map(|hold| format!("  {}", hold_text(hold))),
+    );
 
-    let complete = root.copies.iter().filter(|copy| copy.state == "pinned").count();
-    let parts = root.parts.map(|parts| format!(", spread in {parts} parts")).unwrap_or_default();
+    let complete = root
+        .copies
+        .iter()
+        .filter(|copy| copy.state == "pinned")
+        .count();
+    let parts = root
+        .parts
+        .map(|parts| format!(", spread in {parts} parts"))
+        .unwrap_or_default();
     lines.push(format!("  {complete} of {} copies{parts}", root.target));
     for copy in root.copies.iter().filter(|_| root.parts.is_none()) {
-        lines.push(format!("    {} {}{}", copy.peer, copy.state, copy.remarks()));
+        lines.push(format!(
+            "    {} {}{}",
+            copy.peer,
+            copy.state,
+            copy.remarks()
+        ));
     }
     lines.extend(root.risk.notes.iter().map(|note| format!("  {note}")));
     lines
@@ -73,11 +109,19 @@ fn cluster_lines(root: &HeldRoot) -> Vec<String> {
 fn hold_text(hold: &ClusterHold) -> String {
     let mut parts = vec![owner_text(&hold.owner)];
     parts.extend(hold.name.iter().map(|name| format!("named {name}")));
-    parts.extend(hold.copies.map(|copies| if copies == 1 { "1 copy".into() } else { format!("{copies} copies") }));
+    parts.extend(hold.copies.map(|copies| {
+        if copies == 1 {
+            "1 copy".into()
+        } else {
+            format!("{copies} copies")
+        }
+    }));
     parts.push(match (&hold.replaced_by, hold.expires_ms) {
         (Some(successor), _) => format!("until {successor} is copied"),
         (None, Some(end)) => format!("until {}", time::utc(end)),
-        (None, None) if hold.owner.kind == "task_result" => "until the task's record expires".into(),
+        (None, None) if hold.owner.kind == "task_result" => {
+            "until the task's record expires".into()
+        }
         (None, None) => "until it is removed".into(),
     });
     parts.join(", ")
@@ -92,5 +136,6 @@ pub fn owner_text(owner: &OwnerReply) -> String {
 }
 
 fn inside_text(root: Option<&str>) -> String {
-    root.map(|root| format!(", inside {root}")).unwrap_or_default()
+    root.map(|root| format!(", inside {root}"))
+        .unwrap_or_default()
 }

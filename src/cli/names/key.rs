@@ -99,7 +99,13 @@ Examples:
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
         /// The format of the file
-        #[arg(short = 'f', long, value_enum, default_value = "protobuf", value_name = "FORMAT")]
+        #[arg(
+            short = 'f',
+            long,
+            value_enum,
+            default_value = "protobuf",
+            value_name = "FORMAT"
+        )]
         key_format: KeyFormat,
     },
     /// Store a key that ipfs-kit, Kubo or OpenSSL has written
@@ -197,49 +203,129 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
     let base = ("ipns-base", args.ipns_base.as_str());
     match &args.command {
         KeyCommand::Gen { name, r#type, size } => {
-            let query = [base, ("arg", name), ("type", r#type), ("size", &size.to_string())];
-            show_key(client.call_kubo("/api/v0/key/gen", &query).await?.json().await?, context)
+            let query = [
+                base,
+                ("arg", name),
+                ("type", r#type),
+                ("size", &size.to_string()),
+            ];
+            show_key(
+                client
+                    .call_kubo("/api/v0/key/gen", &query)
+                    .await?
+                    .json()
+                    .await?,
+                context,
+            )
         }
-        KeyCommand::List { long } => {
-            show_keys(client.call_kubo("/api/v0/key/list", &[base]).await?.json().await?, *long, context)
-        }
-        KeyCommand::Rename { name, new_name, force } => {
-            let query = [base, ("arg", name), ("arg", new_name), ("force", &force.to_string())];
-            let reply: KeyRenameReply = client.call_kubo("/api/v0/key/rename", &query).await?.json().await?;
-            let output = KeyOutput { name: reply.now, id: reply.id };
-            context.show(&output, || format!("Key {} renamed to {}", output.id, output.name))
+        KeyCommand::List { long } => show_keys(
+            client
+                .call_kubo("/api/v0/key/list", &[base])
+                .await?
+                .json()
+                .await?,
+            *long,
+            context,
+        ),
+        KeyCommand::Rename {
+            name,
+            new_name,
+            force,
+        } => {
+            let query = [
+                base,
+                ("arg", name),
+                ("arg", new_name),
+                ("force", &force.to_string()),
+            ];
+            let reply: KeyRenameReply = client
+                .call_kubo("/api/v0/key/rename", &query)
+                .await?
+                .json()
+                .await?;
+            let output = KeyOutput {
+                name: reply.now,
+                id: reply.id,
+            };
+            context.show(&output, || {
+                format!("Key {} renamed to {}", output.id, output.name)
+            })
         }
         KeyCommand::Rm { names, long } => {
-            let query: Vec<_> = names.iter().map(|name| ("arg", name.as_str())).chain([base]).collect();
-            show_keys(client.call_kubo("/api/v0/key/rm", &query).await?.json().await?, *long, context)
+            let query: Vec<_> = names
+                .iter()
+                .map(|name| ("arg", name.as_str()))
+                .chain([base])
+                .collect();
+            show_keys(
+                client
+                    .call_kubo("/api/v0/key/rm", &query)
+                    .await?
+                    .json()
+                    .await?,
+                *long,
+                context,
+            )
         }
-        KeyCommand::Export { name, output, key_format } => {
+        KeyCommand::Export {
+            name,
+            output,
+            key_format,
+        } => {
             if !client.serves(&context.repo()?).await {
                 let remedy = "run this on the repo's machine, and name its folder with --repo";
-                return Err(Failure::new(format!("the API gives no private key away: {remedy}")));
+                return Err(Failure::new(format!(
+                    "the API gives no private key away: {remedy}"
+                )));
             }
             export(name, output.as_deref(), *key_format, context)
         }
         KeyCommand::Import { name, file, .. } => {
             context.note_stdin(std::slice::from_ref(file));
-            let reply = client.call_kubo_with_file("/api/v0/key/import", &[base, ("arg", name)], file).await?;
+            let reply = client
+                .call_kubo_with_file("/api/v0/key/import", &[base, ("arg", name)], file)
+                .await?;
             show_key(reply.json().await?, context)
         }
         KeyCommand::Sign(Message { file, key }) => {
             context.note_stdin(std::slice::from_ref(file));
-            let reply = client.call_kubo_with_file("/api/v0/key/sign", &[base, ("key", key)], file).await?;
+            let reply = client
+                .call_kubo_with_file("/api/v0/key/sign", &[base, ("key", key)], file)
+                .await?;
             let KeySignReply { key, signature } = reply.json().await?;
-            let output = SignatureOutput { id: key.id, signature };
+            let output = SignatureOutput {
+                id: key.id,
+                signature,
+            };
             context.show(&output, || output.signature.clone())
         }
-        KeyCommand::Verify { message: Message { file, key }, signature } => {
+        KeyCommand::Verify {
+            message: Message { file, key },
+            signature,
+        } => {
             context.note_stdin(std::slice::from_ref(file));
             let query = [base, ("key", key), ("signature", signature)];
-            let reply: KeyVerifyReply =
-                client.call_kubo_with_file("/api/v0/key/verify", &query, file).await?.json().await?;
-            let output = VerifyOutput { id: reply.key.id, valid: reply.signature_valid };
-            context.show(&output, || format!("{}signed by {}", if output.valid { "" } else { "not " }, output.id))?;
-            if output.valid { Ok(()) } else { Err(Failure::Silent) }
+            let reply: KeyVerifyReply = client
+                .call_kubo_with_file("/api/v0/key/verify", &query, file)
+                .await?
+                .json()
+                .await?;
+            let output = VerifyOutput {
+                id: reply.key.id,
+                valid: reply.signature_valid,
+            };
+            context.show(&output, || {
+                format!(
+                    "{}signed by {}",
+                    if output.valid { "" } else { "not " },
+                    output.id
+                )
+            })?;
+            if output.valid {
+                Ok(())
+            } else {
+                Err(Failure::Silent)
+            }
         }
     }
 }
@@ -250,13 +336,29 @@ fn show_key(KeyReply { name, id }: KeyReply, context: &Context) -> Result<(), Fa
 }
 
 fn show_keys(reply: KeysReply, long: bool, context: &Context) -> Result<(), Failure> {
-    let output =
-        KeysOutput { keys: reply.keys.into_iter().map(|KeyReply { name, id }| KeyOutput { name, id }).collect() };
-    let line = |key: &KeyOutput| if long { format!("{} {}\n", key.id, key.name) } else { format!("{}\n", key.name) };
+    let output = KeysOutput {
+        keys: reply
+            .keys
+            .into_iter()
+            .map(|KeyReply { name, id }| KeyOutput { name, id })
+            .collect(),
+    };
+    let line = |key: &KeyOutput| {
+        if long {
+            format!("{} {}\n", key.id, key.name)
+        } else {
+            format!("{}\n", key.name)
+        }
+    };
     context.show(&output, || output.keys.iter().map(line).collect())
 }
 
-fn export(name: &str, file: Option<&Path>, format: KeyFormat, context: &Context) -> Result<(), Failure> {
+fn export(
+    name: &str,
+    file: Option<&Path>,
+    format: KeyFormat,
+    context: &Context,
+) -> Result<(), Failure> {
     let key = names::export_key(&Keys::of(&context.repo()?), name)?;
     let (bytes, extension) = match format {
         KeyFormat::Protobuf => (key, "key"),
@@ -266,8 +368,19 @@ fn export(name: &str, file: Option<&Path>, format: KeyFormat, context: &Context)
     if path.as_os_str() == "-" {
         return output::write(&bytes).and_then(|()| output::flush());
     }
-    let write = |part: PartFile| part.file().write_all(&bytes).and_then(|()| part.commit(false));
-    PartFile::new(&path, PRIVATE).and_then(write).map_err(|error| ClientError::file(&path, &error))?;
-    let output = KeyExportOutput { name: name.into(), path: path.display().to_string() };
-    context.show(&output, || format!("wrote the private key {name} to {}", output.path))
+    let write = |part: PartFile| {
+        part.file()
+            .write_all(&bytes)
+            .and_then(|()| part.commit(false))
+    };
+    PartFile::new(&path, PRIVATE)
+        .and_then(write)
+        .map_err(|error| ClientError::file(&path, &error))?;
+    let output = KeyExportOutput {
+        name: name.into(),
+        path: path.display().to_string(),
+    };
+    context.show(&output, || {
+        format!("wrote the private key {name} to {}", output.path)
+    })
 }

@@ -24,10 +24,12 @@ use crate::{
 
 /// Publishes and resolves names, which stay the same when their content changes.
 #[derive(Args, Debug)]
-#[command(after_help = "/ipns/NAME works wherever a path does. NAME is the ID of a key, or a domain with a DNSLink.
+#[command(
+    after_help = "/ipns/NAME works wherever a path does. NAME is the ID of a key, or a domain with a DNSLink.
 
 Examples:
-  ipfs-kit name publish CID && ipfs-kit name resolve")]
+  ipfs-kit name publish CID && ipfs-kit name resolve"
+)]
 pub struct NameArgs {
     #[command(subcommand)]
     command: NameCommand,
@@ -182,9 +184,17 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
         ("sequence", args.sequence.map(|number| number.to_string())),
         ("resolve", Some(args.resolve.to_string())),
     ];
-    let query: Vec<_> = options.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+    let query: Vec<_> = options
+        .iter()
+        .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
+        .collect();
     let node = reach::node(context, Need::Repo).await?;
-    let reply = node.client().call_kubo("/api/v0/name/publish", &query).await?.json().await?;
+    let reply = node
+        .client()
+        .call_kubo("/api/v0/name/publish", &query)
+        .await?
+        .json()
+        .await?;
     node.close().await;
     show_published(reply, args.quieter, context)
 }
@@ -192,36 +202,76 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
     let node = reach::node(context, Need::Repo).await?;
-    let reply = node.client().call_kubo_with_file("/api/v0/name/put", &[("arg", &args.name)], &args.file).await?;
+    let reply = node
+        .client()
+        .call_kubo_with_file("/api/v0/name/put", &[("arg", &args.name)], &args.file)
+        .await?;
     let reply = reply.json().await?;
     node.close().await;
     show_published(reply, false, context)
 }
 
 fn show_published(reply: PublishReply, name_only: bool, context: &Context) -> Result<(), Failure> {
-    let PublishReply { name, value, sequence, copies, link } = reply;
-    let output = PublishOutput { name, value, sequence, copies, link };
+    let PublishReply {
+        name,
+        value,
+        sequence,
+        copies,
+        link,
+    } = reply;
+    let output = PublishOutput {
+        name,
+        value,
+        sequence,
+        copies,
+        link,
+    };
     if name_only || context.common.quiet {
         return context.show(&output, || output.name.clone());
     }
     let link = output.link.as_deref().unwrap_or_default();
-    context.show(&output, || format!("Published to {}: {}\n{link}", output.name, printable(&output.value)))?;
+    context.show(&output, || {
+        format!(
+            "Published to {}: {}\n{link}",
+            output.name,
+            printable(&output.value)
+        )
+    })?;
     if copies == 0 {
-        context.note("only this node has the record so far; its daemon passes it on when it has peers");
+        context.note(
+            "only this node has the record so far; its daemon passes it on when it has peers",
+        );
     }
     Ok(())
 }
 
 /// The author of a record chooses its path, and must not control the reader's terminal with it.
 fn printable(path: &str) -> String {
-    path.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
+    path.chars()
+        .map(|c| {
+            if c.is_control() {
+                c.escape_default().to_string()
+            } else {
+                c.to_string()
+            }
+        })
+        .collect()
 }
 
 async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let name = args.name.as_deref().unwrap_or_default();
-    let query = [("arg", name), ("nocache", &args.nocache.to_string()), ("recursive", &args.recursive.to_string())];
+    let query = [
+        ("arg", name),
+        ("nocache", &args.nocache.to_string()),
+        ("recursive", &args.recursive.to_string()),
+    ];
     let node = reach::node(context, Need::Repo).await?;
-    let PathReply { path } = node.client().call_kubo("/api/v0/name/resolve", &query).await?.json().await?;
+    let PathReply { path } = node
+        .client()
+        .call_kubo("/api/v0/name/resolve", &query)
+        .await?
+        .json()
+        .await?;
     node.close().await;
     let output = NameOutput { path };
     context.show(&output, || printable(&output.path))
@@ -229,7 +279,12 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
 
 async fn get(name: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let record = node.client().call_kubo("/api/v0/name/get", &[("arg", name)]).await?.bytes().await?;
+    let record = node
+        .client()
+        .call_kubo("/api/v0/name/get", &[("arg", name)])
+        .await?
+        .bytes()
+        .await?;
     node.close().await;
     output::write(&record)?;
     output::flush()
@@ -243,9 +298,16 @@ fn inspect(args: &InspectArgs, context: &Context) -> Result<(), Failure> {
         false => File::open(&args.file).and_then(|file| file.take(limit).read_to_end(&mut record)),
     };
     if read.map_err(|error| ClientError::file(&args.file, &error))? > MAX_RECORD_BYTES {
-        return Err(Failure::new(format!("this is no IPNS record: one has at most {MAX_RECORD_BYTES} bytes")));
+        return Err(Failure::new(format!(
+            "this is no IPNS record: one has at most {MAX_RECORD_BYTES} bytes"
+        )));
     }
-    let Inspection { entry, signature_type, validation, .. } = Inspection::of(&record, args.verify.as_deref(), false)?;
+    let Inspection {
+        entry,
+        signature_type,
+        validation,
+        ..
+    } = Inspection::of(&record, args.verify.as_deref(), false)?;
     let output = RecordOutput {
         value: entry.value,
         sequence: entry.sequence,
@@ -255,7 +317,9 @@ fn inspect(args: &InspectArgs, context: &Context) -> Result<(), Failure> {
         valid: validation.as_ref().map(|validation| validation.valid),
     };
     context.show(&output, || output.text())?;
-    validation.filter(|validation| !validation.valid).map_or(Ok(()), |failed| Err(Failure::new(failed.reason)))
+    validation
+        .filter(|validation| !validation.valid)
+        .map_or(Ok(()), |failed| Err(Failure::new(failed.reason)))
 }
 
 impl RecordOutput {
@@ -266,8 +330,15 @@ impl RecordOutput {
             ("Expires:", self.expires.clone()),
             ("TTL:", format!("{} s", self.ttl_seconds)),
             ("Signatures:", self.signatures.into()),
-            ("Valid:", self.valid.map_or("not checked; give --verify NAME".into(), |valid| valid.to_string())),
+            (
+                "Valid:",
+                self.valid
+                    .map_or("not checked; give --verify NAME".into(), |valid| {
+                        valid.to_string()
+                    }),
+            ),
         ];
-        rows.map(|(label, value)| format!("{label:12}{value}")).join("\n")
+        rows.map(|(label, value)| format!("{label:12}{value}"))
+            .join("\n")
     }
 }

@@ -88,7 +88,11 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client();
     match args.command {
         BitswapCommand::Stat { human } => {
-            let stat: StatReply = client.call_kubo("/api/v0/bitswap/stat", &[]).await?.json().await?;
+            let stat: StatReply = client
+                .call_kubo("/api/v0/bitswap/stat", &[])
+                .await?
+                .json()
+                .await?;
             let output = StatOutput {
                 blocks_received: stat.blocks_received,
                 bytes_received: stat.data_received,
@@ -102,15 +106,35 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
         }
         BitswapCommand::Wantlist { peer } => {
             let query: Vec<_> = peer.iter().map(|peer| ("peer", peer.as_str())).collect();
-            let reply: KeysReply = client.call_kubo("/api/v0/bitswap/wantlist", &query).await?.json().await?;
-            let output = WantlistOutput { cids: reply.keys.into_iter().map(|Link { cid }| cid).collect() };
+            let reply: KeysReply = client
+                .call_kubo("/api/v0/bitswap/wantlist", &query)
+                .await?
+                .json()
+                .await?;
+            let output = WantlistOutput {
+                cids: reply.keys.into_iter().map(|Link { cid }| cid).collect(),
+            };
             context.show(&output, || output.cids.join("\n"))
         }
         BitswapCommand::Ledger { peer } => {
-            let reply = client.call_kubo("/api/v0/bitswap/ledger", &[("arg", &peer)]).await?;
-            let LedgerReply { peer, sent, recv, exchanged, .. } = reply.json().await?;
-            let output = LedgerOutput { id: peer, bytes_sent: sent, bytes_received: recv, exchanges: exchanged };
-            let text = || format!("sent {sent} bytes, received {recv} bytes in {exchanged} messages");
+            let reply = client
+                .call_kubo("/api/v0/bitswap/ledger", &[("arg", &peer)])
+                .await?;
+            let LedgerReply {
+                peer,
+                sent,
+                recv,
+                exchanged,
+                ..
+            } = reply.json().await?;
+            let output = LedgerOutput {
+                id: peer,
+                bytes_sent: sent,
+                bytes_received: recv,
+                exchanges: exchanged,
+            };
+            let text =
+                || format!("sent {sent} bytes, received {recv} bytes in {exchanged} messages");
             context.show(&output, text)
         }
     }
@@ -118,7 +142,13 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
 
 impl StatOutput {
     fn text(&self, human: bool) -> String {
-        let size = |bytes: u64| if human { output::bytes(bytes) } else { format!("{bytes} bytes") };
+        let size = |bytes: u64| {
+            if human {
+                output::bytes(bytes)
+            } else {
+                format!("{bytes} bytes")
+            }
+        };
         format!(
             "received: {} blocks, {}, {} blocks twice\nsent:     {} blocks, {}\nwants:    {} blocks\npartners: {}",
             self.blocks_received,

@@ -63,7 +63,12 @@ struct BootstrapOutput {
 
 pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let given = |peers: &[String]| peers.iter().map(|peer| ("arg", peer.clone())).collect::<Vec<_>>();
+    let given = |peers: &[String]| {
+        peers
+            .iter()
+            .map(|peer| ("arg", peer.clone()))
+            .collect::<Vec<_>>()
+    };
     let (path, query) = match &args.command {
         None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),
         Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", given(peers)),
@@ -72,9 +77,21 @@ pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> 
         }
         Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", given(peers)),
     };
-    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let reply = async { node.client().call_kubo(path, &query).await?.json::<BootstrapReply>().await }.await;
+    let query: Vec<_> = query
+        .iter()
+        .map(|(name, value)| (*name, value.as_str()))
+        .collect();
+    let reply = async {
+        node.client()
+            .call_kubo(path, &query)
+            .await?
+            .json::<BootstrapReply>()
+            .await
+    }
+    .await;
     node.close().await;
-    let output = BootstrapOutput { peers: reply?.peers };
+    let output = BootstrapOutput {
+        peers: reply?.peers,
+    };
     context.show(&output, || output.peers.join("\n"))
 }

@@ -37,7 +37,15 @@ pub async fn run(args: ConnectArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let said = node.client().connect_to(&address).await?;
     // Kubo's sentence: connect PEER success
-    let id = said.first().and_then(|s| s.split(' ').nth(1)).unwrap_or_default().to_owned();
-    let output = ConnectOutput { id, address, connected: true };
+    let id = said
+        .first()
+        .and_then(|s| s.split(' ').nth(1))
+        .unwrap_or_default()
+        .to_owned();
+    let output = ConnectOutput {
+        id,
+        address,
+        connected: true,
+    };
     context.show(&output, || format!("connected to {}", output.id))
 }

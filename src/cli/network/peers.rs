@@ -54,18 +54,36 @@ struct Peer {
 
 pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let mut peers: Vec<_> = node.client().peers().await?.into_iter().map(Peer::from).collect();
+    let mut peers: Vec<_> = node
+        .client()
+        .peers()
+        .await?
+        .into_iter()
+        .map(Peer::from)
+        .collect();
     if args.scores {
         let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
-        peers = scores.into_iter().map(|score| scored(score, &mut peers)).collect();
+        peers = scores
+            .into_iter()
+            .map(|score| scored(score, &mut peers))
+            .collect();
     }
     let output = PeersOutput { peers };
-    context.show(&output, || if args.scores { output.scores() } else { output.text(&args) })
+    context.show(&output, || {
+        if args.scores {
+            output.scores()
+        } else {
+            output.text(&args)
+        }
+    })
 }
 
 /// A peer with its score, and its connection if it has one.
 fn scored(PeerScore { id, score, reasons }: PeerScore, connected: &mut Vec<Peer>) -> Peer {
-    let known = connected.iter().position(|peer| peer.id == id).map(|at| connected.swap_remove(at));
+    let known = connected
+        .iter()
+        .position(|peer| peer.id == id)
+        .map(|at| connected.swap_remove(at));
     let unconnected = || Peer {
         id,
         address: String::new(),
@@ -75,7 +93,11 @@ fn scored(PeerScore { id, score, reasons }: PeerScore, connected: &mut Vec<Peer>
         score: None,
         reasons: Vec::new(),
     };
-    Peer { score: Some(score), reasons, ..known.unwrap_or_else(unconnected) }
+    Peer {
+        score: Some(score),
+        reasons,
+        ..known.unwrap_or_else(unconnected)
+    }
 }
 
 impl From<SwarmPeer> for Peer {
@@ -84,7 +106,11 @@ impl From<SwarmPeer> for Peer {
         Peer {
             id: peer.peer,
             address: peer.addr,
-            direction: if peer.direction == 1 { "inbound" } else { "outbound" },
+            direction: if peer.direction == 1 {
+                "inbound"
+            } else {
+                "outbound"
+            },
             latency: known(peer.latency),
             agent_version: known(peer.identify.agent_version),
             score: None,
@@ -95,16 +121,28 @@ impl From<SwarmPeer> for Peer {
 
 impl PeersOutput {
     fn scores(&self) -> String {
-        let line =
-            |peer: &Peer| format!("{:.3} {} {}", peer.score.unwrap_or_default(), peer.id, peer.reasons.join("; "));
+        let line = |peer: &Peer| {
+            format!(
+                "{:.3} {} {}",
+                peer.score.unwrap_or_default(),
+                peer.id,
+                peer.reasons.join("; ")
+            )
+        };
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
     fn text(&self, args: &PeersArgs) -> String {
         let line = |peer: &Peer| {
             let address = format!("{}/p2p/{}", peer.address, peer.id);
-            let latency = args.latency.then(|| peer.latency.as_deref().unwrap_or("n/a"));
-            let fields = [Some(address.as_str()), latency, args.direction.then_some(peer.direction)];
+            let latency = args
+                .latency
+                .then(|| peer.latency.as_deref().unwrap_or("n/a"));
+            let fields = [
+                Some(address.as_str()),
+                latency,
+                args.direction.then_some(peer.direction),
+            ];
             fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
         };
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")

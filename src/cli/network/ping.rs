@@ -38,14 +38,29 @@ impl Item for Ping {
 pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let (peer, count) = (args.peer, args.count.to_string());
-    let mut lines = node.client().call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)]).await?.lines();
+    let mut lines = node
+        .client()
+        .call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)])
+        .await?
+        .lines();
     let mut listing = Listing::live(context);
     let outcome = loop {
         match lines.next().await {
-            Ok(Some(PingLine { success: true, text, .. })) if !text.is_empty() => listing.remark(&format!("{text}\n")),
-            Ok(Some(PingLine { success, time, text })) => {
+            Ok(Some(PingLine {
+                success: true,
+                text,
+                ..
+            })) if !text.is_empty() => listing.remark(&format!("{text}\n")),
+            Ok(Some(PingLine {
+                success,
+                time,
+                text,
+            })) => {
                 let error = Some(text).filter(|_| !success);
-                let ping = Ping { time_ms: success.then_some(time as f64 / 1e6), error };
+                let ping = Ping {
+                    time_ms: success.then_some(time as f64 / 1e6),
+                    error,
+                };
                 listing.item(&ping, || ping.text())?;
             }
             Ok(None) => break Ok(()),

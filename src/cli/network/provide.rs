@@ -52,7 +52,12 @@ struct ProvideOutput {
 pub async fn run(args: ProvideArgs, context: &Context) -> Result<(), Failure> {
     let ProvideCommand::Stat { .. } = args.command;
     let node = reach::node(context, Need::Daemon).await?;
-    let output: ProvideOutput = node.client().call_kubo("/api/v0/provide/stat", &[]).await?.json().await?;
+    let output: ProvideOutput = node
+        .client()
+        .call_kubo("/api/v0/provide/stat", &[])
+        .await?
+        .json()
+        .await?;
     context.show(&output, || output.text())
 }
 

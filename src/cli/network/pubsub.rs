@@ -108,7 +108,10 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
         PubsubCommand::Pub { topic, file } => {
             if file.as_os_str() != "-" && !file.exists() {
                 let remedy = "to publish a text, pipe it in: echo TEXT | ipfs-kit pubsub pub TOPIC";
-                return Err(Failure::new(format!("there is no file {}; {remedy}", file.display())));
+                return Err(Failure::new(format!(
+                    "there is no file {}; {remedy}",
+                    file.display()
+                )));
             }
             context.note_stdin(std::slice::from_ref(&file));
             client.pubsub_publish(&topic, file).await?;
@@ -116,19 +119,42 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
         }
         PubsubCommand::Sub { topic, until } => {
             until
-                .follow(context, subscribe(client, &topic, context), async |lines| print_next(lines, context).await)
+                .follow(context, subscribe(client, &topic, context), async |lines| {
+                    print_next(lines, context).await
+                })
                 .await
         }
         PubsubCommand::Ls => {
-            let listed: Strings = client.call_kubo("/api/v0/pubsub/ls", &[]).await?.json().await?;
-            let topics = listed.strings.iter().map(|topic| Ok(String::from_utf8_lossy(&bytes(topic)?).into_owned()));
-            let output = Topics { topics: topics.collect::<Result<_, Failure>>()? };
-            context.show(&output, || output.topics.iter().map(|topic| printable(topic) + "\n").collect())
+            let listed: Strings = client
+                .call_kubo("/api/v0/pubsub/ls", &[])
+                .await?
+                .json()
+                .await?;
+            let topics = listed
+                .strings
+                .iter()
+                .map(|topic| Ok(String::from_utf8_lossy(&bytes(topic)?).into_owned()));
+            let output = Topics {
+                topics: topics.collect::<Result<_, Failure>>()?,
+            };
+            context.show(&output, || {
+                output
+                    .topics
+                    .iter()
+                    .map(|topic| printable(topic) + "\n")
+                    .collect()
+            })
         }
         PubsubCommand::Peers { topic } => {
             let topic = encode(topic.unwrap_or_default());
-            let listed: Strings = client.call_kubo("/api/v0/pubsub/peers", &[("arg", &topic)]).await?.json().await?;
-            let output = Peers { peers: listed.strings };
+            let listed: Strings = client
+                .call_kubo("/api/v0/pubsub/peers", &[("arg", &topic)])
+                .await?
+                .json()
+                .await?;
+            let output = Peers {
+                peers: listed.strings,
+            };
             context.show(&output, || output.peers.join("\n"))
         }
     }
@@ -139,20 +165,34 @@ fn bytes(multibase: &str) -> Result<Vec<u8>, Failure> {
 }
 
 async fn subscribe(client: &Client, topic: &str, context: &Context) -> Result<Lines, Failure> {
-    let reply = client.clone().with_timeout(None).call_kubo("/api/v0/pubsub/sub", &[("arg", &encode(topic))]).await?;
+    let reply = client
+        .clone()
+        .with_timeout(None)
+        .call_kubo("/api/v0/pubsub/sub", &[("arg", &encode(topic))])
+        .await?;
     context.note("waiting for messages");
     Ok(reply.lines())
 }
 
 async fn print_next(lines: &mut Lines, context: &Context) -> Result<(), Failure> {
-    let message: PubsubMessage = lines.next().await?.ok_or_else(|| Failure::new("the daemon has ended the stream"))?;
+    let message: PubsubMessage = lines
+        .next()
+        .await?
+        .ok_or_else(|| Failure::new("the daemon has ended the stream"))?;
     let data = bytes(&message.data)?;
     if context.common.format == Format::Text && !std::io::stdout().is_terminal() {
         return output::write(&data).and_then(|()| output::flush());
     }
     let text = str::from_utf8(&data).ok().map(Into::into);
-    let output = Received { from: message.from, data: data_encoding::BASE64.encode(&data), text };
+    let output = Received {
+        from: message.from,
+        data: data_encoding::BASE64.encode(&data),
+        text,
+    };
     follow::show(context, &output, || {
-        String::from_utf8_lossy(&data).lines().map(|line| printable(line) + "\n").collect()
+        String::from_utf8_lossy(&data)
+            .lines()
+            .map(|line| printable(line) + "\n")
+            .collect()
     })
 }

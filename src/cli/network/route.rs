@@ -43,11 +43,16 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
         RouteCommand::Optimize { cids } => {
             let mut output = RoutesReply { routes: Vec::new() };
             for batch in cids.chunks(BATCH) {
-                let reply: RoutesReply =
-                    node.client().get_json("/api/routes/optimize", &[("cids", &batch.join(","))]).await?;
+                let reply: RoutesReply = node
+                    .client()
+                    .get_json("/api/routes/optimize", &[("cids", &batch.join(","))])
+                    .await?;
                 output.routes.extend(reply.routes);
             }
-            output.routes.iter_mut().try_for_each(|route| context.rebase(&mut route.cid))?;
+            output
+                .routes
+                .iter_mut()
+                .try_for_each(|route| context.rebase(&mut route.cid))?;
             context.show(&output, || output.routes.iter().map(route_text).collect())
         }
         RouteCommand::Stats => {
@@ -57,17 +62,39 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-fn route_text(ContentRoute { cid, local, complete, sources }: &ContentRoute) -> String {
+fn route_text(
+    ContentRoute {
+        cid,
+        local,
+        complete,
+        sources,
+    }: &ContentRoute,
+) -> String {
     let remark = match (local, sources.is_empty()) {
         (true, _) => ": stored here",
         (false, true) => ": no source was found",
         (false, false) => "",
     };
-    format!("{cid}{remark}{}\n{}", if *complete { "" } else { " (the search ran out of time)" }, listed(sources))
+    format!(
+        "{cid}{remark}{}\n{}",
+        if *complete {
+            ""
+        } else {
+            " (the search ran out of time)"
+        },
+        listed(sources)
+    )
 }
 
 fn stats_text(stats: &RouteStats) -> String {
-    let RouteStats { peers, dht_servers, blocks_received, bytes_received, duplicate_blocks, sources } = stats;
+    let RouteStats {
+        peers,
+        dht_servers,
+        blocks_received,
+        bytes_received,
+        duplicate_blocks,
+        sources,
+    } = stats;
     format!(
         "peers connected: {peers}; DHT servers: {dht_servers}; blocks received: {blocks_received} ({}), again: {duplicate_blocks}\n{}",
         output::bytes(*bytes_received),
@@ -78,6 +105,13 @@ fn stats_text(stats: &RouteStats) -> String {
 fn listed(sources: &[Source]) -> String {
     sources
         .iter()
-        .map(|source| format!("  {:.2}  {}  {}\n", source.score, source.id, source.reasons.join("; ")))
+        .map(|source| {
+            format!(
+                "  {:.2}  {}  {}\n",
+                source.score,
+                source.id,
+                source.reasons.join("; ")
+            )
+        })
         .collect()
 }

@@ -129,12 +129,18 @@ struct Announced {
 
 pub async fn run(args: RoutingArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
-        RoutingCommand::Findprovs { cid, num_providers } => find_providers(cid, num_providers, context).await,
+        RoutingCommand::Findprovs { cid, num_providers } => {
+            find_providers(cid, num_providers, context).await
+        }
         RoutingCommand::Findpeer { peer } => find_peer(&peer, context).await,
         RoutingCommand::Provide { cids, recursive } => provide(&cids, recursive, context).await,
         RoutingCommand::Put { key, file } => {
             context.note_stdin(std::slice::from_ref(&file));
-            reach::node(context, Need::Daemon).await?.client().put_value(&key, file).await?;
+            reach::node(context, Need::Daemon)
+                .await?
+                .client()
+                .put_value(&key, file)
+                .await?;
             Ok(())
         }
         RoutingCommand::Get { key } => get(&key, context).await,
@@ -143,41 +149,86 @@ pub async fn run(args: RoutingArgs, context: &Context) -> Result<(), Failure> {
 
 async fn find_peer(peer: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let event: RoutingEvent =
-        node.client().call_kubo("/api/v0/routing/findpeer", &[("arg", peer)]).await?.json().await?;
-    let found = event.responses.into_iter().next().ok_or_else(|| Failure::new("the peer was not found"))?;
-    let output = PeerOutput { id: found.id, addresses: found.addrs };
+    let event: RoutingEvent = node
+        .client()
+        .call_kubo("/api/v0/routing/findpeer", &[("arg", peer)])
+        .await?
+        .json()
+        .await?;
+    let found = event
+        .responses
+        .into_iter()
+        .next()
+        .ok_or_else(|| Failure::new("the peer was not found"))?;
+    let output = PeerOutput {
+        id: found.id,
+        addresses: found.addrs,
+    };
     context.show(&output, || output.addresses.join("\n"))
 }
 
 async fn provide(cids: &[String], recursive: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let query: Vec<_> =
-        cids.iter().map(|cid| ("arg", cid.as_str())).chain(recursive.then_some(("recursive", "true"))).collect();
-    let mut lines = node.client().call_kubo("/api/v0/routing/provide", &query).await?.lines();
+    let query: Vec<_> = cids
+        .iter()
+        .map(|cid| ("arg", cid.as_str()))
+        .chain(recursive.then_some(("recursive", "true")))
+        .collect();
+    let mut lines = node
+        .client()
+        .call_kubo("/api/v0/routing/provide", &query)
+        .await?
+        .lines();
     let mut announced = Vec::new();
     for cid in context.cids(cids)? {
-        let Some(RoutingEvent { extra, .. }) = lines.next().await? else { break };
-        announced.push(Announced { cid, servers: extra.parse().unwrap_or_default() });
+        let Some(RoutingEvent { extra, .. }) = lines.next().await? else {
+            break;
+        };
+        announced.push(Announced {
+            cid,
+            servers: extra.parse().unwrap_or_default(),
+        });
     }
     let output = ProvideOutput { announced };
     let line = |a: &Announced| format!("{} is announced by {} DHT servers", a.cid, a.servers);
-    context.show(&output, || output.announced.iter().map(line).collect::<Vec<_>>().join("\n"))
+    context.show(&output, || {
+        output
+            .announced
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 async fn get(key: &str, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let event: RoutingEvent = node.client().call_kubo("/api/v0/routing/get", &[("arg", key)]).await?.json().await?;
-    let value =
-        BASE64.decode(event.extra.as_bytes()).map_err(|e| Failure::new(format!("the value is damaged: {e}")))?;
+    let event: RoutingEvent = node
+        .client()
+        .call_kubo("/api/v0/routing/get", &[("arg", key)])
+        .await?
+        .json()
+        .await?;
+    let value = BASE64
+        .decode(event.extra.as_bytes())
+        .map_err(|e| Failure::new(format!("the value is damaged: {e}")))?;
     output::write(&value)?;
     output::flush()
 }
 
-async fn find_providers(cid: String, num_providers: usize, context: &Context) -> Result<(), Failure> {
+async fn find_providers(
+    cid: String,
+    num_providers: usize,
+    context: &Context,
+) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
-    let score = |id: &str| scores.iter().find(|score| score.id == id).map_or(NEUTRAL, |score| score.score);
+    let score = |id: &str| {
+        scores
+            .iter()
+            .find(|score| score.id == id)
+            .map_or(NEUTRAL, |score| score.score)
+    };
     let events = node.client().find_providers(&cid, num_providers).await?;
     let provider = |peer: RoutingPeer, from: &str| Provider {
         score: score(&peer.id),
@@ -185,21 +236,38 @@ async fn find_providers(cid: String, num_providers: usize, context: &Context) ->
         addresses: peer.addrs,
         from: from.into(),
     };
-    let providers = events.into_iter().flat_map(|e| e.responses.into_iter().map(move |peer| provider(peer, &e.id)));
+    let providers = events.into_iter().flat_map(|e| {
+        e.responses
+            .into_iter()
+            .map(move |peer| provider(peer, &e.id))
+    });
     let mut providers: Vec<_> = providers.collect();
     providers.sort_by(|a, b| b.score.total_cmp(&a.score));
     let output = ProvidersOutput { cid, providers };
     if output.providers.is_empty() {
         let cid = output.cid;
-        return Err(Failure::new(format!("no peer in the DHT knows a provider of {cid}")));
+        return Err(Failure::new(format!(
+            "no peer in the DHT knows a provider of {cid}"
+        )));
     }
     context.show(&output, || output.text())
 }
 
 impl ProvidersOutput {
     fn text(&self) -> String {
-        let line =
-            |p: &Provider| format!("{} at {} (says {}; score {:.2})", p.id, p.addresses.join(" "), p.from, p.score);
-        self.providers.iter().map(line).collect::<Vec<_>>().join("\n")
+        let line = |p: &Provider| {
+            format!(
+                "{} at {} (says {}; score {:.2})",
+                p.id,
+                p.addresses.join(" "),
+                p.from,
+                p.score
+            )
+        };
+        self.providers
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }

@@ -59,10 +59,12 @@ Examples:
     #[command(subcommand)]
     Peering(PeeringCommand),
     /// Show and change the IP ranges whose peers are neither dialled nor accepted
-    #[command(after_help = "The changes last until the daemon stops; network.filters is the lasting list.
+    #[command(
+        after_help = "The changes last until the daemon stops; network.filters is the lasting list.
 
 Examples:
-  ipfs-kit swarm filters ls")]
+  ipfs-kit swarm filters ls"
+    )]
     Filters {
         #[command(subcommand)]
         command: Option<FiltersCommand>,
@@ -109,10 +111,12 @@ Examples:
 
 /// The subcommands of `swarm peering`.
 #[derive(Subcommand, Debug)]
-#[command(after_help = "The list lasts until the daemon stops; discovery.peering is the lasting one.
+#[command(
+    after_help = "The list lasts until the daemon stops; discovery.peering is the lasting one.
 
 Examples:
-  ipfs-kit swarm peering ls")]
+  ipfs-kit swarm peering ls"
+)]
 pub enum PeeringCommand {
     /// Stay connected to peers
     #[command(after_help = json_help::<PeeringOutput>("Examples:
@@ -222,20 +226,38 @@ pub async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
         SwarmCommand::Addrs { whose, id } => addrs(whose, id, context).await,
         SwarmCommand::Resources => resources(context).await,
         SwarmCommand::Peering(command) => peering(command, context).await,
-        SwarmCommand::Filters { command } => filters(command.unwrap_or(FiltersCommand::Ls), context).await,
-        SwarmCommand::Ban { peer, time } => ban("/api/v1/peers/ban", peer, Some(time), context).await,
+        SwarmCommand::Filters { command } => {
+            filters(command.unwrap_or(FiltersCommand::Ls), context).await
+        }
+        SwarmCommand::Ban { peer, time } => {
+            ban("/api/v1/peers/ban", peer, Some(time), context).await
+        }
         SwarmCommand::Unban { peer } => ban("/api/v1/peers/unban", peer, None, context).await,
     }
 }
 
 async fn resources(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let output: ResourcesReply = node.client().get_json("/api/v1/swarm/resources", &[]).await?;
-    let line = |ResourceReply { name, used, limit, .. }: &ResourceReply| {
-        let limit = limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let output: ResourcesReply = node
+        .client()
+        .get_json("/api/v1/swarm/resources", &[])
+        .await?;
+    let line = |ResourceReply {
+                    name, used, limit, ..
+                }: &ResourceReply| {
+        let limit = limit
+            .map(|limit| format!(" of {limit}"))
+            .unwrap_or_default();
         format!("{} {used}{limit}", name.replace('-', " "))
     };
-    context.show(&output, || output.resources.iter().map(line).collect::<Vec<_>>().join("\n"))
+    context.show(&output, || {
+        output
+            .resources
+            .iter()
+            .map(line)
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failure> {
@@ -247,24 +269,52 @@ async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failu
     };
     let query: Vec<_> = ranges.iter().map(|range| ("arg", range.as_str())).collect();
     let reply: Strings = node.client().call_kubo(path, &query).await?.json().await?;
-    let output = FiltersOutput { filters: reply.strings };
+    let output = FiltersOutput {
+        filters: reply.strings,
+    };
     context.show(&output, || output.filters.join("\n"))
 }
 
-async fn ban(path: &'static str, peer: String, time: Option<Duration>, context: &Context) -> Result<(), Failure> {
+async fn ban(
+    path: &'static str,
+    peer: String,
+    time: Option<Duration>,
+    context: &Context,
+) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let request = BanRequest { peer, seconds: time.map(|time| time.as_secs().max(1)) };
+    let request = BanRequest {
+        peer,
+        seconds: time.map(|time| time.as_secs().max(1)),
+    };
     let BanReply { id, banned } = node.client().post_json(path, &request).await?;
     let output = BanOutput { id, banned };
-    context.show(&output, || format!("{} is {}", output.id, if banned { "banned" } else { "not banned" }))
+    context.show(&output, || {
+        format!(
+            "{} is {}",
+            output.id,
+            if banned { "banned" } else { "not banned" }
+        )
+    })
 }
 
 async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let (path, peers) = match command {
         PeeringCommand::Ls => {
-            let reply: PeeringReply = node.client().call_kubo("/api/v0/swarm/peering/ls", &[]).await?.json().await?;
-            let peers = reply.peers.into_iter().map(|peer| PeerAddrs { id: peer.id, addresses: peer.addrs }).collect();
+            let reply: PeeringReply = node
+                .client()
+                .call_kubo("/api/v0/swarm/peering/ls", &[])
+                .await?
+                .json()
+                .await?;
+            let peers = reply
+                .peers
+                .into_iter()
+                .map(|peer| PeerAddrs {
+                    id: peer.id,
+                    addresses: peer.addrs,
+                })
+                .collect();
             let output = AddrsOutput { peers };
             return context.show(&output, || output.text(true, false));
         }
@@ -284,10 +334,23 @@ async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failu
 async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
-    let reply: Strings = node.client().call_kubo("/api/v0/swarm/disconnect", &query).await?.json().await?;
+    let reply: Strings = node
+        .client()
+        .call_kubo("/api/v0/swarm/disconnect", &query)
+        .await?
+        .json()
+        .await?;
     // Kubo's sentences: disconnect PEER success, or disconnect PEER failure: WHY
-    let (done, failed): (Vec<_>, Vec<_>) = reply.strings.into_iter().partition(|line| line.ends_with(" success"));
-    let peers = |lines: &[String]| lines.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())).collect();
+    let (done, failed): (Vec<_>, Vec<_>) = reply
+        .strings
+        .into_iter()
+        .partition(|line| line.ends_with(" success"));
+    let peers = |lines: &[String]| {
+        lines
+            .iter()
+            .filter_map(|line| Some(line.split(' ').nth(1)?.to_owned()))
+            .collect()
+    };
     let (disconnected, absent): (_, Vec<String>) = (peers(&done), peers(&failed));
     if !done.is_empty() {
         context.show(&DisconnectOutput { disconnected }, || done.join("\n"))?;
@@ -295,7 +358,10 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
     if absent.is_empty() {
         Ok(())
     } else {
-        Err(Failure::new(format!("there is no connection to {}", absent.join(", "))))
+        Err(Failure::new(format!(
+            "there is no connection to {}",
+            absent.join(", ")
+        )))
     }
 }
 
@@ -303,21 +369,41 @@ async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Fai
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     let addrs = match whose {
-        Whose::Peers => client.call_kubo("/api/v0/swarm/addrs", &[]).await?.json::<AddrsReply>().await?.addrs,
+        Whose::Peers => {
+            client
+                .call_kubo("/api/v0/swarm/addrs", &[])
+                .await?
+                .json::<AddrsReply>()
+                .await?
+                .addrs
+        }
         Whose::Autonat => {
-            let found: AutonatReply = client.call_kubo("/api/v0/swarm/addrs/autonat", &[]).await?.json().await?;
+            let found: AutonatReply = client
+                .call_kubo("/api/v0/swarm/addrs/autonat", &[])
+                .await?
+                .json()
+                .await?;
             BTreeMap::from([(client.id().await?.id, found.reachable)])
         }
         Whose::Listen | Whose::Local => {
             let listen = matches!(whose, Whose::Listen);
-            let path = if listen { "/api/v0/swarm/addrs/listen" } else { "/api/v0/swarm/addrs/local" };
+            let path = if listen {
+                "/api/v0/swarm/addrs/listen"
+            } else {
+                "/api/v0/swarm/addrs/local"
+            };
             let own: Strings = client.call_kubo(path, &[]).await?.json().await?;
             BTreeMap::from([(client.id().await?.id, own.strings)])
         }
     };
-    let peers = addrs.into_iter().map(|(id, addresses)| PeerAddrs { id, addresses }).collect();
+    let peers = addrs
+        .into_iter()
+        .map(|(id, addresses)| PeerAddrs { id, addresses })
+        .collect();
     let output = AddrsOutput { peers };
-    context.show(&output, || output.text(matches!(whose, Whose::Peers), with_id))
+    context.show(&output, || {
+        output.text(matches!(whose, Whose::Peers), with_id)
+    })
 }
 
 impl AddrsOutput {
@@ -328,9 +414,19 @@ impl AddrsOutput {
             if several {
                 lines.push(format!("{id} ({})", addresses.len()));
             }
-            let (indent, end) =
-                (if several { "  " } else { "" }, if with_id { format!("/p2p/{id}") } else { String::new() });
-            lines.extend(addresses.iter().map(|address| format!("{indent}{address}{end}")));
+            let (indent, end) = (
+                if several { "  " } else { "" },
+                if with_id {
+                    format!("/p2p/{id}")
+                } else {
+                    String::new()
+                },
+            );
+            lines.extend(
+                addresses
+                    .iter()
+                    .map(|address| format!("{indent}{address}{end}")),
+            );
         }
         lines.join("\n")
     }

@@ -106,10 +106,16 @@ fn bytes(text: &str) -> Result<u64, &'static str> {
 
 pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
     let AuthCommand::Stored(command) = args.command else {
-        let output = SecretOutput { token: access::new_secret() };
+        let output = SecretOutput {
+            token: access::new_secret(),
+        };
         return context.show(&output, || output.token.clone());
     };
-    let need = if matches!(command, TokenCommand::Create { cluster: true, .. }) { Need::Daemon } else { Need::Repo };
+    let need = if matches!(command, TokenCommand::Create { cluster: true, .. }) {
+        Need::Daemon
+    } else {
+        Need::Repo
+    };
     let node = reach::node(context, need).await?;
     let done = call(command, node.client(), context).await;
     node.close().await;
@@ -118,9 +124,24 @@ pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
 
 async fn call(command: TokenCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
-        TokenCommand::Create { name, scope, ttl, rate_limit, max_pins, max_bytes, cluster } => {
-            let request =
-                CreateApiToken { name, scopes: scope, ttl_seconds: ttl, rate_limit, max_pins, max_bytes, cluster };
+        TokenCommand::Create {
+            name,
+            scope,
+            ttl,
+            rate_limit,
+            max_pins,
+            max_bytes,
+            cluster,
+        } => {
+            let request = CreateApiToken {
+                name,
+                scopes: scope,
+                ttl_seconds: ttl,
+                rate_limit,
+                max_pins,
+                max_bytes,
+                cluster,
+            };
             let created: NewApiToken = client.post_json("/api/v1/auth/tokens", &request).await?;
             context.show(&created, || created.token.clone())
         }
@@ -129,27 +150,56 @@ async fn call(command: TokenCommand, client: &Client, context: &Context) -> Resu
             context.show(&listed, || lines(&listed.tokens))
         }
         TokenCommand::Revoke { name } => {
-            let revoked: ApiToken = client.post_json("/api/v1/auth/tokens/revoke", &RevokeApiToken { name }).await?;
-            context.show(&revoked, || format!("revoked {}{}", revoked.name, validity(&revoked)))
+            let revoked: ApiToken = client
+                .post_json("/api/v1/auth/tokens/revoke", &RevokeApiToken { name })
+                .await?;
+            context.show(&revoked, || {
+                format!("revoked {}{}", revoked.name, validity(&revoked))
+            })
         }
     }
 }
 
 fn validity(token: &ApiToken) -> &'static str {
-    if token.cluster { ", for the whole cluster" } else { "" }
+    if token.cluster {
+        ", for the whole cluster"
+    } else {
+        ""
+    }
 }
 
 fn lines(tokens: &[ApiToken]) -> String {
-    let names = tokens.iter().map(|token| token.name.len()).max().unwrap_or(0);
-    let scopes = tokens.iter().map(|token| token.scopes.join(",").len()).max().unwrap_or(0);
+    let names = tokens
+        .iter()
+        .map(|token| token.name.len())
+        .max()
+        .unwrap_or(0);
+    let scopes = tokens
+        .iter()
+        .map(|token| token.scopes.join(",").len())
+        .max()
+        .unwrap_or(0);
     let line = |token: &ApiToken| {
         let end = match token.expires_ms {
             None => "never expires".to_owned(),
-            Some(end) => format!("{} {}", if token.expired { "expired" } else { "expires" }, time::utc(end)),
+            Some(end) => format!(
+                "{} {}",
+                if token.expired { "expired" } else { "expires" },
+                time::utc(end)
+            ),
         };
-        let rate = token.rate_limit.map(|rate| format!(", {rate} requests a second")).unwrap_or_default();
-        let pins = token.max_pins.map(|most| format!(", up to {most} pins")).unwrap_or_default();
-        let bytes = token.max_bytes.map(|most| format!(", up to {}", size(most))).unwrap_or_default();
+        let rate = token
+            .rate_limit
+            .map(|rate| format!(", {rate} requests a second"))
+            .unwrap_or_default();
+        let pins = token
+            .max_pins
+            .map(|most| format!(", up to {most} pins"))
+            .unwrap_or_default();
+        let bytes = token
+            .max_bytes
+            .map(|most| format!(", up to {}", size(most)))
+            .unwrap_or_default();
         format!(
             "{:names$}  {:scopes$}  {end}{rate}{pins}{bytes}{}",
             token.name,

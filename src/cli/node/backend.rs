@@ -49,20 +49,35 @@ pub async fn run(args: BackendArgs, context: &Context) -> Result<(), Failure> {
         BackendCommand::Health { .. } => {
             let output: BackendsReply = node.client().get_json("/api/backends/health", &[]).await?;
             context.show(&output, || text(&output))?;
-            if output.healthy { Ok(()) } else { Err(Failure::Silent) }
+            if output.healthy {
+                Ok(())
+            } else {
+                Err(Failure::Silent)
+            }
         }
         BackendCommand::Restart { name } => {
-            let output: RestartReply =
-                node.client().call_kubo("/api/backends/restart", &[("name", &name)]).await?.json().await?;
+            let output: RestartReply = node
+                .client()
+                .call_kubo("/api/backends/restart", &[("name", &name)])
+                .await?
+                .json()
+                .await?;
             context.show(&output, || format!("{}: {}", output.name, output.done))
         }
     }
 }
 
 fn text(BackendsReply { backends, .. }: &BackendsReply) -> String {
-    let width = backends.iter().map(|backend| backend.name.len()).max().unwrap_or(0);
-    let lines = backends
+    let width = backends
         .iter()
-        .map(|one| format!("{:width$}  {:6} {:>5} ms  {}", one.name, one.status, one.time_ms, one.detail));
+        .map(|backend| backend.name.len())
+        .max()
+        .unwrap_or(0);
+    let lines = backends.iter().map(|one| {
+        format!(
+            "{:width$}  {:6} {:>5} ms  {}",
+            one.name, one.status, one.time_ms, one.detail
+        )
+    });
     lines.collect::<Vec<_>>().join("\n")
 }

@@ -27,18 +27,40 @@ pub struct BenchmarkArgs {
 
 pub async fn run(args: BenchmarkArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let client = node.client().clone().with_timeout(context.timeout().map(|limit| limit.saturating_add(args.duration)));
+    let client = node.client().clone().with_timeout(
+        context
+            .timeout()
+            .map(|limit| limit.saturating_add(args.duration)),
+    );
     context.note(&format!("measuring for {}", duration::human(args.duration)));
-    let options = BenchmarkOptions { duration: args.duration.as_secs_f64(), workers: args.workers };
+    let options = BenchmarkOptions {
+        duration: args.duration.as_secs_f64(),
+        workers: args.workers,
+    };
     let measured = client.post_json("/api/benchmark", &options).await;
     node.close().await;
     let measured: Benchmark = measured?;
     context.show(&measured, || text(&measured))
 }
 
-fn text(Benchmark { workers, file_bytes, results }: &Benchmark) -> String {
-    let row = |Measurement { operation, operations_per_second: rate, p50_ms, p99_ms, .. }: &Measurement| {
-        format!("{operation:9} {rate:>9.0} {:>8.1} {p50_ms:>10.2} {p99_ms:>8.2}\n", rate * *file_bytes as f64 / 1e6)
+fn text(
+    Benchmark {
+        workers,
+        file_bytes,
+        results,
+    }: &Benchmark,
+) -> String {
+    let row = |Measurement {
+                   operation,
+                   operations_per_second: rate,
+                   p50_ms,
+                   p99_ms,
+                   ..
+               }: &Measurement| {
+        format!(
+            "{operation:9} {rate:>9.0} {:>8.1} {p50_ms:>10.2} {p99_ms:>8.2}\n",
+            rate * *file_bytes as f64 / 1e6
+        )
     };
     let rows: String = results.iter().map(row).collect();
     format!(

@@ -48,17 +48,33 @@ async fn call(command: CacheCommand, client: &Client, context: &Context) -> Resu
         }
         CacheCommand::Clear => {
             let removed: BlockTotal = client.post_json("/api/v1/cache/clear", &()).await?;
-            context.show(&removed, || format!("removed {} blocks, {}", removed.blocks, bytes(removed.bytes)))
+            context.show(&removed, || {
+                format!(
+                    "removed {} blocks, {}",
+                    removed.blocks,
+                    bytes(removed.bytes)
+                )
+            })
         }
     }
 }
 
 fn table(stats: &CacheStats) -> String {
     let all = stats.tiers.iter().map(|row| row.hits).sum::<u64>().max(1);
-    let mut text = format!("{:8}{:>12}{:>7}{:>12}{:>12}{:>12}\n", "tier", "hits", "share", "blocks", "size", "limit");
+    let mut text = format!(
+        "{:8}{:>12}{:>7}{:>12}{:>12}{:>12}\n",
+        "tier", "hits", "share", "blocks", "size", "limit"
+    );
     for row in &stats.tiers {
-        let (share, size, limit) = (row.hits * 100 / all, bytes(row.bytes), row.capacity.map_or("-".into(), bytes));
-        text += &format!("{:8}{:>12}{share:>5} %{:>12}{size:>12}{limit:>12}\n", row.tier, row.hits, row.blocks);
+        let (share, size, limit) = (
+            row.hits * 100 / all,
+            bytes(row.bytes),
+            row.capacity.map_or("-".into(), bytes),
+        );
+        text += &format!(
+            "{:8}{:>12}{share:>5} %{:>12}{size:>12}{limit:>12}\n",
+            row.tier, row.hits, row.blocks
+        );
     }
     text + &format!("{} blocks were evicted from the cache", stats.evictions)
 }

@@ -184,7 +184,10 @@ fn of_local_daemon(context: &Context) -> Result<Context, ConfigError> {
             context.note("note: this command uses the settings of the local repo, and does not call --api-url");
         }
 
-        if context.repo().is_ok_and(|repo| api_file(&repo).exists() && matches!(Launch::load(&repo), Ok(None))) {
+        if context
+            .repo()
+            .is_ok_and(|repo| api_file(&repo).exists() && matches!(Launch::load(&repo), Ok(None)))
+        {
             context.note(
                 "warning: the running daemon has not recorded its settings file; if it was started with --config or in \
                  another folder, name its file with --config",
@@ -200,7 +203,10 @@ fn find(name: &str) -> Result<&'static Key, Failure> {
 
 fn effective(context: &Context) -> Result<(&Settings, Config), Failure> {
     let settings = context.settings()?;
-    Ok((settings, settings.config(context.repo().unwrap_or_default())?))
+    Ok((
+        settings,
+        settings.config(context.repo().unwrap_or_default())?,
+    ))
 }
 
 fn get(name: &str, context: &Context) -> Result<(), Failure> {
@@ -210,7 +216,11 @@ fn get(name: &str, context: &Context) -> Result<(), Failure> {
         note_override(&settings.origin(key), context);
     }
     let origin = settings.origin(key).to_string();
-    let output = GetOutput { key: key.name, value: json_of(settings.value(key, &config)), origin };
+    let output = GetOutput {
+        key: key.name,
+        value: json_of(settings.value(key, &config)),
+        origin,
+    };
     context.show(&output, || key.format(settings.value(key, &config)))
 }
 
@@ -218,9 +228,12 @@ fn get(name: &str, context: &Context) -> Result<(), Failure> {
 fn note_override(origin: &Origin, context: &Context) {
     let note = match (origin, context.launch()) {
         (Origin::Variable(name), Some(launch))
-            if variables::get(name).is_some_and(|own| launch.variables.get(*name) != Some(&own)) =>
+            if variables::get(name)
+                .is_some_and(|own| launch.variables.get(*name) != Some(&own)) =>
         {
-            format!("{origin} is set and overrides the file, but the daemon was not started with this value")
+            format!(
+                "{origin} is set and overrides the file, but the daemon was not started with this value"
+            )
         }
         (Origin::Variable(_), None) => format!("{origin} is set and overrides the file"),
         (Origin::Flag("--timeout"), _) if context.common.timeout.is_some() => return,
@@ -257,8 +270,14 @@ fn show(context: &Context) -> Result<(), Failure> {
         about: key.about,
         shown: key.format(settings.value(key, &config)),
     };
-    let file = settings.file.as_ref().map(|path| path.display().to_string());
-    let output = ShowOutput { file, settings: KEYS.iter().map(setting).collect() };
+    let file = settings
+        .file
+        .as_ref()
+        .map(|path| path.display().to_string());
+    let output = ShowOutput {
+        file,
+        settings: KEYS.iter().map(setting).collect(),
+    };
     context.show(&output, || output.text(context.common.verbose))?;
     settings.notes().iter().for_each(|note| context.note(note));
     Ok(())
@@ -267,8 +286,22 @@ fn show(context: &Context) -> Result<(), Failure> {
 impl ShowOutput {
     fn text(&self, verbose: bool) -> String {
         let mut out = format!("file: {}\n", self.file.as_deref().unwrap_or("none"));
-        let width = self.settings.iter().map(|setting| setting.key.len()).max().unwrap_or_default();
-        for Setting { key, shown, origin, about, allowed, variable, .. } in &self.settings {
+        let width = self
+            .settings
+            .iter()
+            .map(|setting| setting.key.len())
+            .max()
+            .unwrap_or_default();
+        for Setting {
+            key,
+            shown,
+            origin,
+            about,
+            allowed,
+            variable,
+            ..
+        } in &self.settings
+        {
             out.push_str(&format!("{key:width$}  {shown}  ({origin})\n"));
             if verbose {
                 out.push_str(&format!("{:width$}  {about}; {allowed}; ${variable}\n", ""));
@@ -293,8 +326,13 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
         share_with_daemon(new.file(), folder_of(path))?;
         new.commit(false)
     };
-    PartFile::new(path, PRIVATE).and_then(write).map_err(failed)?;
-    let output = SaveOutput { file: path.display().to_string(), settings: saved };
+    PartFile::new(path, PRIVATE)
+        .and_then(write)
+        .map_err(failed)?;
+    let output = SaveOutput {
+        file: path.display().to_string(),
+        settings: saved,
+    };
     context.show(&output, || match output.settings.is_empty() {
         true => format!("{}: nothing, as every setting has its default", output.file),
         false => format!("{}: {}", output.file, output.settings.join(", ")),
@@ -305,17 +343,30 @@ fn check(context: &Context) -> Result<(), Failure> {
     let of_daemon = of_local_daemon(context);
     let context = of_daemon.as_ref().unwrap_or(context);
 
-    let unknown = context.launch().into_iter().flat_map(|launch| &launch.unknown_variables);
+    let unknown = context
+        .launch()
+        .into_iter()
+        .flat_map(|launch| &launch.unknown_variables);
     for name in unknown.filter(|name| variables::get(name).is_none()) {
-        context.note(&format!("warning: in the daemon's environment, {}", variables::describe_unknown(name)));
+        context.note(&format!(
+            "warning: in the daemon's environment, {}",
+            variables::describe_unknown(name)
+        ));
     }
 
     let mut errors: Vec<ConfigError> = Vec::new();
     let mut file: Option<PathBuf> = None;
-    match of_daemon.as_ref().map_err(Clone::clone).and_then(Context::settings) {
+    match of_daemon
+        .as_ref()
+        .map_err(Clone::clone)
+        .and_then(Context::settings)
+    {
         Ok(settings) => {
             file.clone_from(&settings.file);
-            settings.without_effect.iter().for_each(|known| context.note(&format!("note: {known}")));
+            settings
+                .without_effect
+                .iter()
+                .for_each(|known| context.note(&format!("note: {known}")));
             errors.extend(settings.unknown.iter().cloned());
             errors.extend(settings.config(context.repo().unwrap_or_default()).err());
         }
@@ -323,7 +374,11 @@ fn check(context: &Context) -> Result<(), Failure> {
     }
     let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     let file = file.as_ref().map(|path| path.display().to_string());
-    let output = CheckOutput { file, ok: errors.is_empty(), errors };
+    let output = CheckOutput {
+        file,
+        ok: errors.is_empty(),
+        errors,
+    };
     context.show(&output, || match &output.file {
         _ if !output.ok => String::new(),
         Some(file) => format!("{file}: nothing is wrong"),
@@ -337,7 +392,9 @@ fn check(context: &Context) -> Result<(), Failure> {
 
 /// Fails if the daemon would ignore the change. A file that `--config` names is changed regardless.
 fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure> {
-    let Some(launch) = context.launch().filter(|_| context.common.config.is_none()) else { return Ok(()) };
+    let Some(launch) = context.launch().filter(|_| context.common.config.is_none()) else {
+        return Ok(());
+    };
     let file = context.search().target()?.unwrap_or_default();
     if file == Path::new("/dev/null") {
         return Err(Failure::new(
@@ -346,13 +403,15 @@ fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure
     }
 
     match launch.variables.get(key.variable) {
-        Some(overriding) if key.shape.read(overriding) != key.shape.read(value) => Err(Failure::new(format!(
-            "the daemon was started with ${0}, which overrides {1} in {2}. Change that variable where the daemon is \
+        Some(overriding) if key.shape.read(overriding) != key.shape.read(value) => {
+            Err(Failure::new(format!(
+                "the daemon was started with ${0}, which overrides {1} in {2}. Change that variable where the daemon is \
              started, or add '--config {2}' to change the file regardless",
-            key.variable,
-            key.name,
-            file.display()
-        ))),
+                key.variable,
+                key.name,
+                file.display()
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -361,13 +420,23 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
     check_effect(key, value, context)?;
 
-    let (path, edited) = context.search().change(|path, text| settings::set(path, text, key, value))?;
+    let (path, edited) = context
+        .search()
+        .change(|path, text| settings::set(path, text, key, value))?;
     let settings = Settings::read(&path, &edited)?;
     let now = settings.config(context.repo().unwrap_or_default());
-    let set = now.as_ref().map(|config| key.format(settings.value(key, config)));
+    let set = now
+        .as_ref()
+        .map(|config| key.format(settings.value(key, config)));
     let value = set.unwrap_or_else(|_| value.to_owned());
-    let output = SetOutput { key: key.name, value, file: path.display().to_string() };
-    context.show(&output, || format!("{}: {} = {}", output.file, output.key, output.value))?;
+    let output = SetOutput {
+        key: key.name,
+        value,
+        file: path.display().to_string(),
+    };
+    context.show(&output, || {
+        format!("{}: {} = {}", output.file, output.key, output.value)
+    })?;
     if let Err(error) = now {
         context.note(&format!("note: {error}"));
     }
@@ -376,14 +445,24 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
         note_override(&all.origin(key), context);
     }
 
-    let launch = context.repo().and_then(|repo| Launch::load(&repo)).ok().flatten();
-    if let Some(launch) = launch.filter(|launch| context.launch().is_none() && !launch.reads(&path)) {
-        let read = launch.file().map_or("no file".to_owned(), |file| file.display().to_string());
-        context.note(&format!("note: the daemon of this repo does not read this file; it reads {read}"));
+    let launch = context
+        .repo()
+        .and_then(|repo| Launch::load(&repo))
+        .ok()
+        .flatten();
+    if let Some(launch) = launch.filter(|launch| context.launch().is_none() && !launch.reads(&path))
+    {
+        let read = launch
+            .file()
+            .map_or("no file".to_owned(), |file| file.display().to_string());
+        context.note(&format!(
+            "note: the daemon of this repo does not read this file; it reads {read}"
+        ));
         return Ok(());
     }
 
-    let is_reloaded = key.name.starts_with("tasks.") && !matches!(key.name, "tasks.parallel" | "tasks.labels");
+    let is_reloaded =
+        key.name.starts_with("tasks.") && !matches!(key.name, "tasks.parallel" | "tasks.labels");
     if !is_reloaded && context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
         context.note("note: restart the running daemon to apply it");
     }

@@ -33,14 +33,25 @@ struct FieldOutput {
 /// Keeps a mistyped command a usage error.
 fn kubo_key(text: &str) -> Result<String, &'static str> {
     let is_key = text.starts_with(|first: char| first.is_ascii_uppercase());
-    is_key.then(|| text.into()).ok_or("give get, set, show, save, check, or one of Kubo's keys, such as Addresses.API")
+    is_key
+        .then(|| text.into())
+        .ok_or("give get, set, show, save, check, or one of Kubo's keys, such as Addresses.API")
 }
 
 pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
-    let words = args.key.iter().chain(&args.value).map(|word| ("arg", word.as_str()));
+    let words = args
+        .key
+        .iter()
+        .chain(&args.value)
+        .map(|word| ("arg", word.as_str()));
     let query: Vec<_> = words.chain(args.json.then_some(("json", "true"))).collect();
     let node = reach::node(context, Need::Repo).await?;
-    let ConfigField { key, value, notes } = node.client().call_kubo("/api/v0/config", &query).await?.json().await?;
+    let ConfigField { key, value, notes } = node
+        .client()
+        .call_kubo("/api/v0/config", &query)
+        .await?
+        .json()
+        .await?;
     node.close().await;
     notes.iter().for_each(|note| context.note(note));
     let output = FieldOutput { key, value };

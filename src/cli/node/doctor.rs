@@ -22,7 +22,11 @@ pub async fn run(DoctorArgs {}: DoctorArgs, context: &Context) -> Result<(), Fai
 fn text(output: &DoctorReply) -> String {
     let mut lines = Vec::new();
     for finding in &output.findings {
-        lines.push(format!("{} {}", if finding.ok { "ok  " } else { "note" }, finding.found));
+        lines.push(format!(
+            "{} {}",
+            if finding.ok { "ok  " } else { "note" },
+            finding.found
+        ));
         lines.extend(finding.advice.iter().map(|advice| format!("     {advice}")));
     }
     lines.join("\n")

@@ -40,7 +40,11 @@ pub struct EventsArgs {
 }
 
 pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
-    let client = reach::node(context, Need::Daemon).await?.client().clone().with_timeout(None);
+    let client = reach::node(context, Need::Daemon)
+        .await?
+        .client()
+        .clone()
+        .with_timeout(None);
     let open = async {
         let lines = client.events(&args.topics, args.after).await?;
         context.note("waiting for events");
@@ -49,9 +53,13 @@ pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
     let (mut heartbeat, mut last) = (Duration::ZERO, args.after);
     let print_next = async |lines: &mut Lines| loop {
         let ended = move |why: &str| {
-            Failure::new(last.map_or_else(|| why.to_owned(), |id| format!("{why}; resume with --after {id}")))
+            Failure::new(last.map_or_else(
+                || why.to_owned(),
+                |id| format!("{why}; resume with --after {id}"),
+            ))
         };
-        let event: Event<Value> = match tokio::time::timeout(heartbeat + GRACE, lines.next()).await {
+        let event: Event<Value> = match tokio::time::timeout(heartbeat + GRACE, lines.next()).await
+        {
             Ok(Ok(Some(event))) => event,
             Ok(Ok(None)) => return Err(ended("the daemon has ended the stream")),
             Ok(Err(error)) => return Err(ended(&error.to_string())),

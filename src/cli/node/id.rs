@@ -48,8 +48,20 @@ pub async fn run(args: IdArgs, context: &Context) -> Result<(), Failure> {
         None => node.client().id().await?,
     };
     node.close().await;
-    let IdReply { id, addresses, agent_version, protocols, public_key } = id;
-    let output = IdOutput { id, addresses, agent_version, protocols, public_key };
+    let IdReply {
+        id,
+        addresses,
+        agent_version,
+        protocols,
+        public_key,
+    } = id;
+    let output = IdOutput {
+        id,
+        addresses,
+        agent_version,
+        protocols,
+        public_key,
+    };
     context.show(&output, || match &args.template {
         Some(template) => output.fill_template(template),
         None => output.text(),
@@ -63,7 +75,10 @@ impl IdOutput {
             items => items.iter().map(|item| format!("\n  {item}")).collect(),
         };
         let (addresses, protocols) = (list(&self.addresses), list(&self.protocols));
-        format!("peer id    {}\nversion    {}\naddresses{addresses}\nprotocols{protocols}", self.id, self.agent_version)
+        format!(
+            "peer id    {}\nversion    {}\naddresses{addresses}\nprotocols{protocols}",
+            self.id, self.agent_version
+        )
     }
 
     /// The template with its placeholders replaced.
@@ -77,6 +92,10 @@ impl IdOutput {
             ("\\n", &"\n".into()),
             ("\\t", &"\t".into()),
         ];
-        parts.iter().fold(template.to_owned(), |text, (name, value)| text.replace(name, value))
+        parts
+            .iter()
+            .fold(template.to_owned(), |text, (name, value)| {
+                text.replace(name, value)
+            })
     }
 }

@@ -39,17 +39,33 @@ pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
     let report = Repo::init(&repo)?;
     match &args.profile {
         Some(profile) if report.created => set_profile(profile, context)?,
-        Some(profile) => context.note(&format!("to change this repo: ipfs-kit config set network.profile {profile}")),
+        Some(profile) => context.note(&format!(
+            "to change this repo: ipfs-kit config set network.profile {profile}"
+        )),
         None => {}
     }
     let (id, repo) = (report.peer_id.to_string(), repo.display().to_string());
-    let output = InitOutput { id, repo, created: report.created };
+    let output = InitOutput {
+        id,
+        repo,
+        created: report.created,
+    };
     context.show(&output, || output.text())
 }
 
 fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
-    let (key, search) = (keys::find("network.profile").expect("the setting is in the table"), context.search());
-    if let (Search { named: None, repo: Some(repo), .. }, Some(file)) = (&search, search.target()?)
+    let (key, search) = (
+        keys::find("network.profile").expect("the setting is in the table"),
+        context.search(),
+    );
+    if let (
+        Search {
+            named: None,
+            repo: Some(repo),
+            ..
+        },
+        Some(file),
+    ) = (&search, search.target()?)
         && !file.starts_with(repo)
     {
         return Err(Failure::new(format!(
@@ -64,7 +80,11 @@ fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
 
 impl InitOutput {
     fn text(&self) -> String {
-        let what = if self.created { "made:" } else { "is there already:" };
+        let what = if self.created {
+            "made:"
+        } else {
+            "is there already:"
+        };
         format!("repo {what} {}\npeer id {}", self.repo, self.id)
     }
 }

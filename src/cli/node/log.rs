@@ -71,10 +71,19 @@ struct SubsystemsOutput {
 pub async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     match args.command {
-        LogCommand::Level { subsystem, level } => levels(node.client(), subsystem, level, context).await,
+        LogCommand::Level { subsystem, level } => {
+            levels(node.client(), subsystem, level, context).await
+        }
         LogCommand::Ls => {
-            let Strings { strings } = node.client().call_kubo("/api/v0/log/ls", &[]).await?.json().await?;
-            let output = SubsystemsOutput { subsystems: strings };
+            let Strings { strings } = node
+                .client()
+                .call_kubo("/api/v0/log/ls", &[])
+                .await?
+                .json()
+                .await?;
+            let output = SubsystemsOutput {
+                subsystems: strings,
+            };
             context.show(&output, || output.subsystems.join("\n"))
         }
         LogCommand::Tail { log_level, count } => {
@@ -84,10 +93,14 @@ pub async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
             let query = [("log-level", log_level.as_deref().unwrap_or_default())];
             let mut lines = client.call_kubo("/api/v0/log/tail", &query).await?.lines();
             for _ in 0..count.unwrap_or(u64::MAX) {
-                let Some(entry) = lines.next::<LogEntry>().await? else { break };
+                let Some(entry) = lines.next::<LogEntry>().await? else {
+                    break;
+                };
                 // A message may quote a peer, who must not control the terminal.
                 let message = entry.msg.replace(char::is_control, " ");
-                context.show(&entry, || format!("{} {:5} {}: {message}", entry.ts, entry.level, entry.logger))?;
+                context.show(&entry, || {
+                    format!("{} {:5} {}: {message}", entry.ts, entry.level, entry.logger)
+                })?;
             }
             Ok(())
         }
@@ -101,21 +114,38 @@ async fn levels(
     context: &Context,
 ) -> Result<(), Failure> {
     let call = async |args: &[(&'static str, &str)]| {
-        client.call_kubo("/api/v0/log/level", args).await?.json::<LogLevelReply>().await
+        client
+            .call_kubo("/api/v0/log/level", args)
+            .await?
+            .json::<LogLevelReply>()
+            .await
     };
-    let args: Vec<_> = subsystem.iter().chain(&level).map(|arg| ("arg", arg.as_str())).collect();
+    let args: Vec<_> = subsystem
+        .iter()
+        .chain(&level)
+        .map(|arg| ("arg", arg.as_str()))
+        .collect();
     let mut reply = call(&args).await?;
     if level.is_some() {
         reply.levels = call(&args[..1]).await?.levels;
     }
     let named = |(name, level): (String, String)| SubsystemLevel {
-        subsystem: if name.is_empty() { "(default)".into() } else { name },
+        subsystem: if name.is_empty() {
+            "(default)".into()
+        } else {
+            name
+        },
         level,
     };
-    let output = LevelsOutput { levels: reply.levels.into_iter().map(named).collect() };
+    let output = LevelsOutput {
+        levels: reply.levels.into_iter().map(named).collect(),
+    };
     context.show(&output, || match &output.levels[..] {
         _ if level.is_some() => reply.message,
         [only] => only.level.clone(),
-        all => all.iter().map(|one| format!("{}: {}\n", one.subsystem, one.level)).collect(),
+        all => all
+            .iter()
+            .map(|one| format!("{}: {}\n", one.subsystem, one.level))
+            .collect(),
     })
 }

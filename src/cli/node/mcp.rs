@@ -21,12 +21,14 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(2);
 
 /// Serves the Model Context Protocol.
 #[derive(Args, Debug)]
-#[command(after_help = "The assistant's program starts this command and talks to it on standard input and output.
+#[command(
+    after_help = "The assistant's program starts this command and talks to it on standard input and output.
 Its tools need a running daemon.
 
 Examples:
   ipfs-kit mcp
-  ipfs-kit mcp --allow-write --allow-folder photos")]
+  ipfs-kit mcp --allow-write --allow-folder photos"
+)]
 pub struct McpArgs {
     /// Offer the tools that add, pin, unpin, and run and cancel jobs
     #[arg(long)]
@@ -38,21 +40,35 @@ pub struct McpArgs {
     #[arg(long)]
     port: Option<u16>,
     /// The address to listen on; beyond loopback every caller needs an API token
-    #[arg(long, value_name = "IP", default_value = "127.0.0.1", requires = "port")]
+    #[arg(
+        long,
+        value_name = "IP",
+        default_value = "127.0.0.1",
+        requires = "port"
+    )]
     host: IpAddr,
 }
 
 pub async fn run(args: McpArgs, context: &Context) -> Result<(), Failure> {
     let folders = Folders::new(&args.allow_folder, &context.repo()?).map_err(Failure::new)?;
-    let permissions = Arc::new(Permissions { write: args.allow_write, folders });
+    let permissions = Arc::new(Permissions {
+        write: args.allow_write,
+        folders,
+    });
 
     if let Some(port) = args.port {
-        let server = Server { client: connect(context).await?, permissions };
+        let server = Server {
+            client: connect(context).await?,
+            permissions,
+        };
         return serve_http(server, args.host, port, context).await;
     }
 
     let service = match reach::named_api(context) {
-        Some(_) => Service::from(Server { client: connect(context).await?, permissions }),
+        Some(_) => Service::from(Server {
+            client: connect(context).await?,
+            permissions,
+        }),
         None => service_of_repo(context, permissions)?,
     };
     Box::pin(service.serve_stdio()).await.map_err(Failure::new)
@@ -68,32 +84,57 @@ fn service_of_repo(context: &Context, permissions: Arc<Permissions>) -> Result<S
     let context = Arc::new(context.with_settings(context.settings()?.clone()));
     let find_daemon = move || {
         let context = context.clone();
-        async move { connect(&context).await.map_err(|failure| failure.text().unwrap_or_default().to_owned()) }.boxed()
+        async move {
+            connect(&context)
+                .await
+                .map_err(|failure| failure.text().unwrap_or_default().to_owned())
+        }
+        .boxed()
     };
-    Ok(Service { find_daemon: Arc::new(find_daemon), permissions })
+    Ok(Service {
+        find_daemon: Arc::new(find_daemon),
+        permissions,
+    })
 }
 
-async fn serve_http(server: Server, host: IpAddr, port: u16, context: &Context) -> Result<(), Failure> {
+async fn serve_http(
+    server: Server,
+    host: IpAddr,
+    port: u16,
+    context: &Context,
+) -> Result<(), Failure> {
     let failed = |error| Failure::new(format!("cannot listen on port {port} of {host}: {error}"));
     let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let access = context.settings()?.access(&context.config()?);
-    let load =
-        |certificate: &PathBuf| web::Tls::load(certificate, access.certificate_key.as_ref().unwrap_or(certificate));
+    let load = |certificate: &PathBuf| {
+        web::Tls::load(
+            certificate,
+            access.certificate_key.as_ref().unwrap_or(certificate),
+        )
+    };
     let tls = access.certificate.as_ref().map(load).transpose()?;
     if tls.is_none() && !host.is_loopback() {
         context.note("note: tokens and content cross the network unencrypted; set api.certificate");
     }
     // On its socket the daemon trusts this process, whoever the caller is.
-    let guards = Guards { requires_token: !host.is_loopback() || server.client.uses_socket() };
+    let guards = Guards {
+        requires_token: !host.is_loopback() || server.client.uses_socket(),
+    };
     let (mut stop, tasks) = (Stop::listen()?, Tasks::new());
     context.note(&format!(
         "MCP is served at {}://{address}{}",
         if tls.is_some() { "https" } else { "http" },
         mcp::PATH
     ));
-    web::Server::new(listener, web::ServerOptions { tls, ..Default::default() })
-        .spawn(mcp::handler(server, guards), &tasks);
+    web::Server::new(
+        listener,
+        web::ServerOptions {
+            tls,
+            ..Default::default()
+        },
+    )
+    .spawn(mcp::handler(server, guards), &tasks);
     stop.wait().await;
     tasks.shutdown(SHUTDOWN_LIMIT).await;
     Ok(())

@@ -10,10 +10,12 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
-#[command(after_help = "Plugins are programs that the settings file lists under 'plugins'.
+#[command(
+    after_help = "Plugins are programs that the settings file lists under 'plugins'.
 
 Examples:
-  ipfs-kit plugin list")]
+  ipfs-kit plugin list"
+)]
 pub struct PluginArgs {
     #[command(subcommand)]
     command: Command,
@@ -56,11 +58,15 @@ enum Command {
 }
 
 fn method(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('.').map(|(name, method)| (name.into(), method.into())).ok_or("write it as PLUGIN.METHOD")
+    text.split_once('.')
+        .map(|(name, method)| (name.into(), method.into()))
+        .ok_or("write it as PLUGIN.METHOD")
 }
 
 fn named(text: &str) -> Result<(String, Value), &'static str> {
-    text.split_once('=').map(|(name, text)| (name.into(), value(text))).ok_or("write it as NAME=VALUE")
+    text.split_once('=')
+        .map(|(name, text)| (name.into(), value(text)))
+        .ok_or("write it as NAME=VALUE")
 }
 
 fn value(text: &str) -> Value {
@@ -76,11 +82,22 @@ pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
         Command::Disable { name } => ("/api/v1/plugins/disable", name),
         Command::List => {
             let list: PluginList = node.client().get_json("/api/v1/plugins", &[]).await?;
-            return context.show(&list, || Vec::from_iter(list.plugins.iter().map(line)).join("\n"));
+            return context.show(&list, || {
+                Vec::from_iter(list.plugins.iter().map(line)).join("\n")
+            });
         }
-        Command::Call { method: (name, method), values, arg } => {
+        Command::Call {
+            method: (name, method),
+            values,
+            arg,
+        } => {
             let args = values.iter().map(|text| value(text)).collect();
-            let call = PluginCall { name, method, args, kwargs: arg.into_iter().collect() };
+            let call = PluginCall {
+                name,
+                method,
+                args,
+                kwargs: arg.into_iter().collect(),
+            };
             let reply: PluginResult = patient.post_json("/api/v1/plugins/call", &call).await?;
             return context.show(&reply, || format!("{:#}", reply.result));
         }
@@ -91,8 +108,17 @@ pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
 
 fn line(plugin: &PluginStatus) -> String {
     let state = format!("{:?}", plugin.state).to_lowercase();
-    let failure = plugin.error.as_ref().map(|error| format!("  (failure {}: {error})", plugin.failures));
+    let failure = plugin
+        .error
+        .as_ref()
+        .map(|error| format!("  (failure {}: {error})", plugin.failures));
     printable(
-        format!("{}  {state}  {}{}", plugin.name, plugin.methods.join(", "), failure.unwrap_or_default()).trim_end(),
+        format!(
+            "{}  {state}  {}{}",
+            plugin.name,
+            plugin.methods.join(", "),
+            failure.unwrap_or_default()
+        )
+        .trim_end(),
     )
 }

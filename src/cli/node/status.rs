@@ -49,10 +49,18 @@ struct ShutdownOutput {
 
 pub async fn run(args: StatusArgs, context: &Context) -> Result<(), Failure> {
     if args.ready {
-        let _: Ready = reach::node(context, Need::Daemon).await?.client().get_json("/ready", &[]).await?;
+        let _: Ready = reach::node(context, Need::Daemon)
+            .await?
+            .client()
+            .get_json("/ready", &[])
+            .await?;
     }
     if args.settled {
-        let _: Settled = reach::node(context, Need::Daemon).await?.client().get_json("/settled", &[]).await?;
+        let _: Settled = reach::node(context, Need::Daemon)
+            .await?
+            .client()
+            .get_json("/settled", &[])
+            .await?;
     }
     show(context).await
 }
@@ -66,10 +74,23 @@ pub async fn show(context: &Context) -> Result<(), Failure> {
 fn text(status: &DaemonStatus) -> String {
     let (ProcessHealth { node, process }, requests) = (&status.health, &status.requests);
     let mut lines = vec![
-        format!("daemon    {}, pid {}, up {}", node.agent_version, process.pid, time::span(status.uptime * 1000)),
+        format!(
+            "daemon    {}, pid {}, up {}",
+            node.agent_version,
+            process.pid,
+            time::span(status.uptime * 1000)
+        ),
         format!("id        {}", node.id),
-        format!("repo      {}: {} blocks, {}", node.repo, status.blocks, output::bytes(status.block_bytes)),
-        format!("role      {}", status.role.as_deref().unwrap_or("in no cluster")),
+        format!(
+            "repo      {}: {} blocks, {}",
+            node.repo,
+            status.blocks,
+            output::bytes(status.block_bytes)
+        ),
+        format!(
+            "role      {}",
+            status.role.as_deref().unwrap_or("in no cluster")
+        ),
         format!("peers     {}", status.peers),
         format!(
             "requests  {}, {} failed; {:.1} a second, median {:.2} ms",
@@ -84,7 +105,11 @@ fn text(status: &DaemonStatus) -> String {
         let state = if worker.alive { "alive" } else { "down" };
         format!(
             "{:<6}  {state:<5}  {:>11}  {:>9}  {:>8}  {:>8}",
-            worker.id, worker.active_connections, worker.active_requests, worker.total_requests, worker.restarts
+            worker.id,
+            worker.active_connections,
+            worker.active_requests,
+            worker.total_requests,
+            worker.restarts
         )
     }));
     lines.join("\n")
@@ -93,22 +118,42 @@ fn text(status: &DaemonStatus) -> String {
 pub async fn shutdown(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let DaemonStatus { health, .. } = node.client().get_json("/status", &[]).await?;
-    let (pid, lock) = (health.process.pid, Path::new(&health.node.repo).join("lock"));
+    let (pid, lock) = (
+        health.process.pid,
+        Path::new(&health.node.repo).join("lock"),
+    );
     let is_local = is_held_by(&lock, pid);
-    node.client().call_kubo("/api/v0/shutdown", &[]).await?.bytes().await?;
+    node.client()
+        .call_kubo("/api/v0/shutdown", &[])
+        .await?
+        .bytes()
+        .await?;
     drop(node);
     let released = async {
         while is_local && is_held_by(&lock, pid) {
             tokio::time::sleep(LOCK_RETRY).await;
         }
     };
-    let late = |_| Failure::new(format!("the daemon still finishes requests; 'kill {pid}' ends them"));
-    tokio::time::timeout(context.timeout().unwrap_or(Duration::MAX), released).await.map_err(late)?;
-    context.show(&ShutdownOutput { pid, stopped: is_local }, String::new)
+    let late = |_| {
+        Failure::new(format!(
+            "the daemon still finishes requests; 'kill {pid}' ends them"
+        ))
+    };
+    tokio::time::timeout(context.timeout().unwrap_or(Duration::MAX), released)
+        .await
+        .map_err(late)?;
+    context.show(
+        &ShutdownOutput {
+            pid,
+            stopped: is_local,
+        },
+        String::new,
+    )
 }
 
 fn is_held_by(lock: &Path, pid: u32) -> bool {
     lock.is_file()
         && std::fs::read_to_string(lock).is_ok_and(|holder| holder == pid.to_string())
-        && File::open(lock).is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared).is_err())
+        && File::open(lock)
+            .is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockShared).is_err())
 }

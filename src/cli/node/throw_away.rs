@@ -17,7 +17,8 @@ pub struct ThrowAway {
 impl ThrowAway {
     /// Asks for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the daemon's repo.
     pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
-        platform::terminate_with_parent().map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
+        platform::terminate_with_parent()
+            .map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
         let parent = i32::try_from(parent).ok().and_then(Pid::from_raw);
         // If the parent died before the line above, there is no signal.
         match parent {
@@ -35,7 +36,9 @@ impl ThrowAway {
         if getppid() == Some(self.parent) {
             return;
         }
-        let Some(folder) = demo_folder(repo) else { return };
+        let Some(folder) = demo_folder(repo) else {
+            return;
+        };
         // Other daemons may still write into the folder; the last one to end removes it.
         let _ = std::fs::remove_dir_all(repo);
         let _ = std::fs::remove_dir_all(folder);
@@ -44,5 +47,9 @@ impl ThrowAway {
 
 fn demo_folder(repo: &Path) -> Option<PathBuf> {
     let folder = repo.parent()?;
-    folder.file_name()?.to_str()?.starts_with(DEMO_PREFIX).then(|| folder.to_owned())
+    folder
+        .file_name()?
+        .to_str()?
+        .starts_with(DEMO_PREFIX)
+        .then(|| folder.to_owned())
 }

@@ -9,7 +9,8 @@ use crate::{
     http::{
         Client,
         rest::tier::{
-            BlockTotal, CheckTiers, MoveContent, RecoverTier, RemoveTier, TierCheck, TierList, TierRecovery, TierStatus,
+            BlockTotal, CheckTiers, MoveContent, RecoverTier, RemoveTier, TierCheck, TierList,
+            TierRecovery, TierStatus,
         },
     },
     tier::{Tier, TierSpec},
@@ -162,32 +163,64 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         TierCommand::Add(args) => add(*args, client, context).await,
         TierCommand::Ls => {
             let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
-            listed.tiers.iter().for_each(|tier| warn_if_versioned(tier, context));
-            context.show(&listed, || Vec::from_iter(listed.tiers.iter().map(line)).join("\n"))
+            listed
+                .tiers
+                .iter()
+                .for_each(|tier| warn_if_versioned(tier, context));
+            context.show(&listed, || {
+                Vec::from_iter(listed.tiers.iter().map(line)).join("\n")
+            })
         }
         TierCommand::Status { cid } => {
             let query = cid.as_deref().map(|cid| ("arg", cid));
-            let status: TierStatus = client.get_json("/api/v1/tiers/status", query.as_slice()).await?;
+            let status: TierStatus = client
+                .get_json("/api/v1/tiers/status", query.as_slice())
+                .await?;
             context.show(&status, || summary(&status))
         }
-        TierCommand::Check { read_data } => {
-            report_check(&client.post_json("/api/v1/tiers/check", &CheckTiers { read_data }).await?, context)
-        }
-        TierCommand::Archive { content: Selection { cids, all }, tier } => {
-            let moved: BlockTotal = client.post_json("/api/v1/tiers/archive", &MoveContent { cids, all, tier }).await?;
-            context.show(&moved, || format!("archived {}", amount(moved.blocks, moved.bytes)))
+        TierCommand::Check { read_data } => report_check(
+            &client
+                .post_json("/api/v1/tiers/check", &CheckTiers { read_data })
+                .await?,
+            context,
+        ),
+        TierCommand::Archive {
+            content: Selection { cids, all },
+            tier,
+        } => {
+            let moved: BlockTotal = client
+                .post_json("/api/v1/tiers/archive", &MoveContent { cids, all, tier })
+                .await?;
+            context.show(&moved, || {
+                format!("archived {}", amount(moved.blocks, moved.bytes))
+            })
         }
         TierCommand::Restore(Selection { cids, all }) => {
-            let moved: BlockTotal =
-                client.post_json("/api/v1/tiers/restore", &MoveContent { cids, all, tier: None }).await?;
+            let moved: BlockTotal = client
+                .post_json(
+                    "/api/v1/tiers/restore",
+                    &MoveContent {
+                        cids,
+                        all,
+                        tier: None,
+                    },
+                )
+                .await?;
             warn_of_versioned_tiers(client, context).await;
-            context.show(&moved, || format!("restored {}", amount(moved.blocks, moved.bytes)))
+            context.show(&moved, || {
+                format!("restored {}", amount(moved.blocks, moved.bytes))
+            })
         }
-        TierCommand::Recover { name, from } => {
-            report(&client.post_json("/api/v1/tiers/recover", &RecoverTier { name, from }).await?, context)
-        }
+        TierCommand::Recover { name, from } => report(
+            &client
+                .post_json("/api/v1/tiers/recover", &RecoverTier { name, from })
+                .await?,
+            context,
+        ),
         TierCommand::Rm { name } => {
-            let tier: Tier = client.post_json("/api/v1/tiers/remove", &RemoveTier { name }).await?;
+            let tier: Tier = client
+                .post_json("/api/v1/tiers/remove", &RemoveTier { name })
+                .await?;
             warn_if_versioned(&tier, context);
             context.show(&tier, || format!("removed {}", tier.spec.name))
         }
@@ -223,7 +256,11 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
     warn_if_versioned(&tier, context);
     context.show(&tier, || format!("added {}", line(&tier)))?;
 
-    if let Some(old) = before.tiers.iter().find(|old| old.spec.name == spec.name && old.folder != tier.folder) {
+    if let Some(old) = before
+        .tiers
+        .iter()
+        .find(|old| old.spec.name == spec.name && old.folder != tier.folder)
+    {
         context.note(&format!(
             "this repo is a copy, so its packs were copied to a new folder; delete the folder {} once the original is gone for good",
             old.folder
@@ -242,13 +279,17 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
 
 fn percent(text: &str) -> Result<f64, &'static str> {
     let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
-    number.filter(|number| (0.0..=100.0).contains(number)).ok_or("expected a number from 0 to 100")
+    number
+        .filter(|number| (0.0..=100.0).contains(number))
+        .ok_or("expected a number from 0 to 100")
 }
 
 /// For commands that delete objects. Their result stands even if the tiers cannot be listed.
 pub(super) async fn warn_of_versioned_tiers(client: &Client, context: &Context) {
     if let Ok(TierList { tiers }) = client.get_json("/api/v1/tiers", &[]).await {
-        tiers.iter().for_each(|tier| warn_if_versioned(tier, context));
+        tiers
+            .iter()
+            .for_each(|tier| warn_if_versioned(tier, context));
     }
 }
 
@@ -262,24 +303,47 @@ fn amount(blocks: u64, size: u64) -> String {
     format!("{blocks} block(s), {}", bytes(size))
 }
 
-fn line(Tier { spec, folder, packs, bytes: size, .. }: &Tier) -> String {
-    format!("{}  {}/{folder}  {packs} pack(s), {}", spec.name, spec.url.trim_end_matches('/'), bytes(*size))
+fn line(
+    Tier {
+        spec,
+        folder,
+        packs,
+        bytes: size,
+        ..
+    }: &Tier,
+) -> String {
+    format!(
+        "{}  {}/{folder}  {packs} pack(s), {}",
+        spec.name,
+        spec.url.trim_end_matches('/'),
+        bytes(*size)
+    )
 }
 
 fn summary(status: &TierStatus) -> String {
     let mut lines = vec![
-        format!("on disk   {}", amount(status.local_blocks, status.local_bytes)),
-        format!("archived  {}", amount(status.archived_blocks, status.archived_bytes)),
+        format!(
+            "on disk   {}",
+            amount(status.local_blocks, status.local_bytes)
+        ),
+        format!(
+            "archived  {}",
+            amount(status.archived_blocks, status.archived_bytes)
+        ),
         format!("requests  {}", status.requests),
     ];
-    lines.extend((status.lost_blocks > 0).then(|| format!("lost      {} block(s)", status.lost_blocks)));
+    lines.extend(
+        (status.lost_blocks > 0).then(|| format!("lost      {} block(s)", status.lost_blocks)),
+    );
+    lines.extend(status.incomplete.iter().map(|cid| {
+        format!("partial   {cid} was recovered in part; 'ipfs-kit pin add' completes it")
+    }));
     lines.extend(
         status
-            .incomplete
+            .alerts
             .iter()
-            .map(|cid| format!("partial   {cid} was recovered in part; 'ipfs-kit pin add' completes it")),
+            .map(|alert| format!("alert     {}: {}", alert.name, alert.message)),
     );
-    lines.extend(status.alerts.iter().map(|alert| format!("alert     {}: {}", alert.name, alert.message)));
     lines.join("\n")
 }
 
@@ -291,10 +355,17 @@ fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
         done.read_packs,
         bytes(done.read_bytes)
     )];
-    lines.extend(done.repaired.iter().map(|repair| format!("repaired: {repair}")));
     lines.extend(
-        done.damaged.iter().map(|pack| format!("damaged {}: {}; {} block(s)", pack.object, pack.reason, pack.blocks)),
+        done.repaired
+            .iter()
+            .map(|repair| format!("repaired: {repair}")),
     );
+    lines.extend(done.damaged.iter().map(|pack| {
+        format!(
+            "damaged {}: {}; {} block(s)",
+            pack.object, pack.reason, pack.blocks
+        )
+    }));
     lines.extend(done.affected.iter().map(|pin| pin.describe("affected")));
     context.show(done, || lines.join("\n"))?;
 
@@ -307,18 +378,36 @@ fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
             done.affected.len()
         ));
     } else if !done.damaged.is_empty() {
-        failures.push("only unpinned content has lost blocks; 'ipfs-kit repo gc' removes it".into());
+        failures
+            .push("only unpinned content has lost blocks; 'ipfs-kit repo gc' removes it".into());
     }
-    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(failures.join("\n")))
+    }
 }
 
 fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
-    let mut lines =
-        vec![format!("recovered {} pin(s) and {} from {}", done.pins, amount(done.blocks, done.bytes), done.folder)];
+    let mut lines = vec![format!(
+        "recovered {} pin(s) and {} from {}",
+        done.pins,
+        amount(done.blocks, done.bytes),
+        done.folder
+    )];
     lines.extend(done.missing.iter().map(|pin| pin.describe("incomplete")));
     // Earlier releases name only the roots.
-    lines.extend(done.incomplete.iter().skip(done.missing.len()).map(|cid| format!("incomplete {cid}")));
-    lines.extend(done.damaged.iter().map(|reason| format!("skipped: {reason}")));
+    lines.extend(
+        done.incomplete
+            .iter()
+            .skip(done.missing.len())
+            .map(|cid| format!("incomplete {cid}")),
+    );
+    lines.extend(
+        done.damaged
+            .iter()
+            .map(|reason| format!("skipped: {reason}")),
+    );
     if done.unlisted_blocks > 0 {
         lines.push(format!(
             "{} block(s) belong to no listed pin, and garbage collection removes them",
@@ -344,5 +433,9 @@ fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
              'ipfs-kit pin add' those whose CIDs you know",
         );
     }
-    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(failures.join("\n")))
+    }
 }

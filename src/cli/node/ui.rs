@@ -35,13 +35,17 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     // This route answers without a token, for which the page asks.
     node.client().get_bytes("/health").await?;
-    let by_variable = std::env::var(repo::API_VARIABLE).ok().filter(|url| !url.is_empty());
+    let by_variable = std::env::var(repo::API_VARIABLE)
+        .ok()
+        .filter(|url| !url.is_empty());
     let api = match context.common.api_url.clone().or(by_variable) {
         Some(api) => api,
         None => std::fs::read_to_string(repo::api_file(&context.repo()?))
             .map_err(|error| Failure::new(format!("cannot read the daemon's address: {error}")))?,
     };
-    let output = UiOutput { url: dashboard_url(&api)? };
+    let output = UiOutput {
+        url: dashboard_url(&api)?,
+    };
     context.show(&output, || output.url.clone())?;
     if std::io::stdout().is_terminal() && !open(&output.url) {
         context.note("no browser was found; open this address yourself, from another machine through 'ssh -L'");
@@ -52,14 +56,19 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
 /// The address of the dashboard of the API at `api`.
 pub(super) fn dashboard_url(api: &str) -> Result<String, Failure> {
     let ApiTarget::Tcp { host, port, tls } = address::api_target(api)? else {
-        return Err(Failure::new("a browser cannot use a Unix socket; name the daemon by its port, or by --repo"));
+        return Err(Failure::new(
+            "a browser cannot use a Unix socket; name the daemon by its port, or by --repo",
+        ));
     };
     let host = match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => "localhost".to_owned(),
         Ok(IpAddr::V6(ip)) => format!("[{ip}]"),
         _ => host,
     };
-    Ok(format!("{}://{host}:{port}/ui/", if tls { "https" } else { "http" }))
+    Ok(format!(
+        "{}://{host}:{port}/ui/",
+        if tls { "https" } else { "http" }
+    ))
 }
 
 /// Starts a browser, which outlives this command.
@@ -67,11 +76,22 @@ fn open(url: &str) -> bool {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let of_desktop = match cfg!(target_os = "macos") {
         true => Some("open"),
-        false => variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).map(|_| "xdg-open"),
+        false => variable("DISPLAY")
+            .or_else(|| variable("WAYLAND_DISPLAY"))
+            .map(|_| "xdg-open"),
     };
-    variable("BROWSER").into_iter().chain(of_desktop.map(OsString::from)).any(|program| {
-        Command::new(program).arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().is_ok()
-    })
+    variable("BROWSER")
+        .into_iter()
+        .chain(of_desktop.map(OsString::from))
+        .any(|program| {
+            Command::new(program)
+                .arg(url)
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .is_ok()
+        })
 }
 
 #[cfg(test)]
@@ -81,7 +101,10 @@ mod tests {
     #[test]
     fn every_tcp_address_of_an_api_has_a_url() {
         for (api, url) in [
-            ("/ip4/0.0.0.0/tcp/5001/tls/http", Some("https://localhost:5001/ui/")),
+            (
+                "/ip4/0.0.0.0/tcp/5001/tls/http",
+                Some("https://localhost:5001/ui/"),
+            ),
             ("/ip6/::1/tcp/5001", Some("http://[::1]:5001/ui/")),
             ("https://node.example", Some("https://node.example:443/ui/")),
             ("unix:/run/api.sock", None),

@@ -27,8 +27,13 @@ impl FollowArgs {
         open: impl Future<Output = Result<S, Failure>>,
         mut print_next: impl AsyncFnMut(&mut S) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let opened =
-            tokio::time::timeout(context.timeout().map_or(Duration::MAX, |limit| limit.max(OPEN_LIMIT)), open).await;
+        let opened = tokio::time::timeout(
+            context
+                .timeout()
+                .map_or(Duration::MAX, |limit| limit.max(OPEN_LIMIT)),
+            open,
+        )
+        .await;
         let mut stream = opened.map_err(|_| Failure::new("the daemon does not answer"))??;
         let mut printed = 0;
         let printing = async {
@@ -38,9 +43,12 @@ impl FollowArgs {
             }
             Ok(())
         };
-        let outcome = tokio::time::timeout(context.timeout_or(None).unwrap_or(Duration::MAX), printing).await;
+        let outcome =
+            tokio::time::timeout(context.timeout_or(None).unwrap_or(Duration::MAX), printing).await;
         outcome.unwrap_or_else(|_| match self.count {
-            Some(count) => Err(Failure::new(format!("only {printed} of {count} arrived within --timeout"))),
+            Some(count) => Err(Failure::new(format!(
+                "only {printed} of {count} arrived within --timeout"
+            ))),
             None => Ok(()),
         })
     }

@@ -80,17 +80,28 @@ pub struct Context {
 impl Context {
     /// The context of a command with these global options.
     pub fn new(common: Common) -> Self {
-        Context { common, sources: Sources::Discovered, settings: OnceLock::new() }
+        Context {
+            common,
+            sources: Sources::Discovered,
+            settings: OnceLock::new(),
+        }
     }
 
     /// The same context with other settings.
     pub fn with_settings(&self, settings: Settings) -> Self {
-        Context { common: self.common.clone(), sources: self.sources.clone(), settings: OnceLock::from(Ok(settings)) }
+        Context {
+            common: self.common.clone(),
+            sources: self.sources.clone(),
+            settings: OnceLock::from(Ok(settings)),
+        }
     }
 
     /// The settings from the file, the environment and the global options; read once.
     pub fn settings(&self) -> Result<&Settings, ConfigError> {
-        self.settings.get_or_init(|| self.load_settings()).as_ref().map_err(Clone::clone)
+        self.settings
+            .get_or_init(|| self.load_settings())
+            .as_ref()
+            .map_err(Clone::clone)
     }
 
     /// The settings of the repo.
@@ -100,7 +111,11 @@ impl Context {
 
     /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports wrong settings.
     pub fn timeout(&self) -> Option<Duration> {
-        let configured = || self.settings().and_then(|settings| settings.config("")).map(|config| config.timeout);
+        let configured = || {
+            self.settings()
+                .and_then(|settings| settings.config(""))
+                .map(|config| config.timeout)
+        };
         match self.common.timeout {
             None => configured().unwrap_or(Some(DEFAULT_TIMEOUT)),
             Some(_) => self.timeout_or(None),
@@ -118,7 +133,9 @@ impl Context {
 
     /// Converts CIDs to the multibase of `--cid-base`.
     pub fn cids(&self, cids: &[String]) -> Result<Vec<String>, Failure> {
-        let Some(base) = &self.common.cid_base else { return Ok(cids.to_vec()) };
+        let Some(base) = &self.common.cid_base else {
+            return Ok(cids.to_vec());
+        };
         let text = CidText::named(base)?;
         let one = |cid: &String| Ok(text.of(&cid::parse(cid)?));
         cids.iter().map(one).collect()
@@ -133,7 +150,11 @@ impl Context {
     }
 
     /// Prints a command's output in the format of `--format`. `text` is its text form, a method of the output type.
-    pub fn show<T: Serialize + JsonSchema>(&self, output: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    pub fn show<T: Serialize + JsonSchema>(
+        &self,
+        output: &T,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), Failure> {
         let mut out = match self.common.format {
             Format::Json => serde_json::to_string(output).expect("plain data becomes JSON"),
             Format::Yaml => shape::yaml(output),
@@ -214,27 +235,37 @@ impl<T: Item> Listing<T> {
 
     /// An empty list of events, each of which is written at once, also into a pipe.
     pub fn live(context: &Context) -> Self {
-        Listing { at_once: true, ..Self::new(context) }
+        Listing {
+            at_once: true,
+            ..Self::new(context)
+        }
     }
 
     /// Prints the next item; `text` is its text form.
     pub fn item(&mut self, json: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.format {
             Format::Json => {
-                let before = if self.any { ",".to_owned() } else { format!("{{\"{}\":[", T::LIST) };
+                let before = if self.any {
+                    ",".to_owned()
+                } else {
+                    format!("{{\"{}\":[", T::LIST)
+                };
                 self.out.extend_from_slice(before.as_bytes());
                 serde_json::to_writer(&mut self.out, json).expect("plain data becomes JSON");
             }
             Format::Yaml => {
                 if !self.any {
-                    self.out.extend_from_slice(format!("{}:\n", T::LIST).as_bytes());
+                    self.out
+                        .extend_from_slice(format!("{}:\n", T::LIST).as_bytes());
                 }
-                self.out.extend_from_slice(shape::yaml_item(json).as_bytes());
+                self.out
+                    .extend_from_slice(shape::yaml_item(json).as_bytes());
             }
             Format::Table => {
                 let value = serde_json::to_value(json).expect("plain data becomes JSON");
                 let row = value.as_object().map(|row| self.table.row(row));
-                self.out.extend_from_slice(row.unwrap_or_default().as_bytes());
+                self.out
+                    .extend_from_slice(row.unwrap_or_default().as_bytes());
             }
             Format::Text => {
                 self.out.extend_from_slice(text().as_bytes());
@@ -242,7 +273,11 @@ impl<T: Item> Listing<T> {
             }
         }
         self.any = true;
-        if self.at_once || self.out.len() > LIST_BYTES { self.write() } else { Ok(()) }
+        if self.at_once || self.out.len() > LIST_BYTES {
+            self.write()
+        } else {
+            Ok(())
+        }
     }
 
     /// A line between the items of the text form.
@@ -281,12 +316,18 @@ pub fn write_stderr(text: &str) {
 /// Writes a piece of a result.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     waiting::data_arrived();
-    std::io::stdout().lock().write_all(bytes).map_err(|e| stdout_failed(&e))
+    std::io::stdout()
+        .lock()
+        .write_all(bytes)
+        .map_err(|e| stdout_failed(&e))
 }
 
 /// Flushes standard output.
 pub fn flush() -> Result<(), Failure> {
-    std::io::stdout().lock().flush().map_err(|e| stdout_failed(&e))
+    std::io::stdout()
+        .lock()
+        .flush()
+        .map_err(|e| stdout_failed(&e))
 }
 
 fn stdout_failed(error: &std::io::Error) -> Failure {
@@ -315,7 +356,12 @@ pub fn bytes(n: u64) -> String {
 
 /// The filter in `RUST_LOG`, unless that is unset, empty or invalid.
 pub fn filter_of_environment() -> Option<EnvFilter> {
-    EnvFilter::try_new(std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty())?).ok()
+    EnvFilter::try_new(
+        std::env::var("RUST_LOG")
+            .ok()
+            .filter(|given| !given.is_empty())?,
+    )
+    .ok()
 }
 
 /// Sends a command's log to standard error; `RUST_LOG` replaces `filter`.

@@ -23,13 +23,23 @@ pub struct PartFile {
 impl PartFile {
     /// Refuses a destination such as `/dev/null`, which the rename would replace for all programs.
     pub fn new(destination: &Path, mode: u32) -> io::Result<Self> {
-        if destination.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
-            let reason = "it is a device, pipe or socket, and would be replaced; name an ordinary file";
+        if destination
+            .metadata()
+            .is_ok_and(|found| !found.is_file() && !found.is_dir())
+        {
+            let reason =
+                "it is a device, pipe or socket, and would be replaced; name an ordinary file";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
         }
         let mut builder = tempfile::Builder::new();
-        builder.prefix(".ipfs-kit-").suffix(".part").permissions(Permissions::from_mode(mode));
-        Ok(PartFile { file: builder.tempfile_in(folder_of(destination))?, destination: destination.to_owned() })
+        builder
+            .prefix(".ipfs-kit-")
+            .suffix(".part")
+            .permissions(Permissions::from_mode(mode));
+        Ok(PartFile {
+            file: builder.tempfile_in(folder_of(destination))?,
+            destination: destination.to_owned(),
+        })
     }
 
     pub fn file(&self) -> &File {
@@ -38,14 +48,21 @@ impl PartFile {
 
     /// Renames the file to its destination, without a sync.
     pub fn rename(self) -> io::Result<()> {
-        self.file.persist(&self.destination).map(drop).map_err(|e| e.error)
+        self.file
+            .persist(&self.destination)
+            .map(drop)
+            .map_err(|e| e.error)
     }
 
     /// Syncs the file, renames it and syncs its folder. Without `replace`, an existing destination is an error.
     pub fn commit(self, replace: bool) -> io::Result<()> {
         self.file().sync_all()?;
         let PartFile { file, destination } = self;
-        let renamed = if replace { file.persist(&destination) } else { file.persist_noclobber(&destination) };
+        let renamed = if replace {
+            file.persist(&destination)
+        } else {
+            file.persist_noclobber(&destination)
+        };
         renamed.map_err(|e| e.error)?;
         File::open(folder_of(&destination))?.sync_all()
     }
@@ -53,5 +70,7 @@ impl PartFile {
 
 /// The folder that contains `file`.
 pub fn folder_of(file: &Path) -> &Path {
-    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    file.parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }

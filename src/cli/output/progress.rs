@@ -35,7 +35,13 @@ pub enum ProgressMode {
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub struct ProgressArg {
     /// Show progress on standard error; json: one object a line, twice a second [default: if it is a terminal]
-    #[arg(short, long, value_enum, hide_possible_values = true, value_name = "true|false|json")]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        hide_possible_values = true,
+        value_name = "true|false|json"
+    )]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub progress: Option<ProgressMode>,
 }
@@ -71,7 +77,9 @@ impl Progress {
         let display = match flag.progress {
             Some(ProgressMode::No) => None,
             Some(ProgressMode::Json) => Some(Display::Json),
-            Some(ProgressMode::Yes) | None if context.shows_progress() => Some(Display::Bar(bar(what))),
+            Some(ProgressMode::Yes) | None if context.shows_progress() => {
+                Some(Display::Bar(bar(what)))
+            }
             Some(ProgressMode::Yes) => Some(Display::Lines),
             None => None,
         };
@@ -135,7 +143,9 @@ impl Progress {
             state.total_bytes = Some(total);
             if let Display::Bar(bar) = &state.display {
                 bar.set_length(total);
-                bar.set_style(style("{msg} {bytes} of {total_bytes} [{bar:30}] {bytes_per_sec}, {eta} left"));
+                bar.set_style(style(
+                    "{msg} {bytes} of {total_bytes} [{bar:30}] {bytes_per_sec}, {eta} left",
+                ));
             }
         });
     }
@@ -161,7 +171,9 @@ impl Progress {
     }
 
     fn state(&self) -> Option<MutexGuard<'_, State>> {
-        self.state.as_ref().map(|state| state.lock().unwrap_or_else(|e| e.into_inner()))
+        self.state
+            .as_ref()
+            .map(|state| state.lock().unwrap_or_else(|e| e.into_inner()))
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
@@ -228,7 +240,9 @@ impl State {
     fn eta(&self, elapsed: f64, done: u64) -> Option<f64> {
         let share = match self.total_bytes {
             Some(total) if done > 0 => done as f64 / total.max(done) as f64,
-            None if self.completed > 0 => self.completed as f64 / self.total.max(self.completed) as f64,
+            None if self.completed > 0 => {
+                self.completed as f64 / self.total.max(self.completed) as f64
+            }
             _ => return None,
         };
         Some(elapsed * (1.0 - share) / share)
@@ -254,8 +268,14 @@ impl State {
     fn line(&self, now: Instant, done: u64) -> String {
         let elapsed = now.saturating_duration_since(self.began).as_secs_f64();
         let rate = bytes((done as f64 / elapsed.max(0.001)) as u64);
-        let of = self.total_bytes.map(|total| format!(" of {}", bytes(total))).unwrap_or_default();
-        let left = self.eta(elapsed, done).map(|left| format!(", {left:.0} s left")).unwrap_or_default();
+        let of = self
+            .total_bytes
+            .map(|total| format!(" of {}", bytes(total)))
+            .unwrap_or_default();
+        let left = self
+            .eta(elapsed, done)
+            .map(|left| format!(", {left:.0} s left"))
+            .unwrap_or_default();
         format!("{} {}{of}, {rate}/s{left}", self.what, bytes(done))
     }
 }
@@ -271,7 +291,8 @@ fn bar(what: &'static str) -> ProgressBar {
 }
 
 fn style(template: &str) -> ProgressStyle {
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let style =
+        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     style.progress_chars("=> ")
 }
 

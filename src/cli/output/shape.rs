@@ -35,17 +35,26 @@ pub fn table<T: Serialize>(value: &T) -> String {
 }
 
 fn table_of(value: Value) -> String {
-    let Value::Object(object) = value else { return format!("{}\n", cells(&value).join("\n")) };
-    let list = object.iter().find_map(|(key, value)| objects(value).map(|list| (key, list)));
-    let Some((key, list)) = list else { return pairs(&object, |_, _| true) };
+    let Value::Object(object) = value else {
+        return format!("{}\n", cells(&value).join("\n"));
+    };
+    let list = object
+        .iter()
+        .find_map(|(key, value)| objects(value).map(|list| (key, list)));
+    let Some((key, list)) = list else {
+        return pairs(&object, |_, _| true);
+    };
     // Keys that repeat the last object of the list are left out.
     let last = list.last().copied();
-    let mut out = pairs(&object, |name, value| name != key && last.and_then(|last| last.get(name)) != Some(value));
+    let mut out = pairs(&object, |name, value| {
+        name != key && last.and_then(|last| last.get(name)) != Some(value)
+    });
     if !out.is_empty() {
         out.push('\n');
     }
     let mut table = Table::default();
-    list.into_iter().for_each(|row| out.push_str(&table.row(row)));
+    list.into_iter()
+        .for_each(|row| out.push_str(&table.row(row)));
     out + &table.end()
 }
 
@@ -56,8 +65,15 @@ fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
 }
 
 fn pairs(object: &Map<String, Value>, shown: impl Fn(&String, &Value) -> bool) -> String {
-    let object: Vec<_> = object.iter().filter(|(key, value)| shown(key, value)).collect();
-    let width = object.iter().map(|(key, _)| key.chars().count()).max().unwrap_or(0);
+    let object: Vec<_> = object
+        .iter()
+        .filter(|(key, value)| shown(key, value))
+        .collect();
+    let width = object
+        .iter()
+        .map(|(key, _)| key.chars().count())
+        .max()
+        .unwrap_or(0);
     let mut out = String::new();
     for (key, value) in object {
         for (number, cell) in cells(value).into_iter().enumerate() {
@@ -81,9 +97,16 @@ fn cells(value: &Value) -> Vec<String> {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
-        Value::String(text) => {
-            text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
-        }
+        Value::String(text) => text
+            .chars()
+            .flat_map(|c| {
+                if c.is_control() {
+                    c.escape_default().collect()
+                } else {
+                    vec![c]
+                }
+            })
+            .collect(),
         other => other.to_string(),
     }
 }
@@ -104,13 +127,22 @@ impl Table {
             self.columns = row.keys().cloned().collect();
         }
         let none = Value::Null;
-        let cells = self.columns.iter().map(|column| row.get(column).unwrap_or(&none));
-        let cells: Vec<_> = cells.map(|value| (cell(value), value.is_number() || value.is_null())).collect();
+        let cells = self
+            .columns
+            .iter()
+            .map(|column| row.get(column).unwrap_or(&none));
+        let cells: Vec<_> = cells
+            .map(|value| (cell(value), value.is_number() || value.is_null()))
+            .collect();
         match &self.layout {
             Some(layout) => line(cells.into_iter().map(|(text, _)| text), layout),
             None => {
                 self.buffered.push(cells);
-                if self.buffered.len() < ROWS { String::new() } else { self.end() }
+                if self.buffered.len() < ROWS {
+                    String::new()
+                } else {
+                    self.end()
+                }
             }
         }
     }
@@ -120,14 +152,21 @@ impl Table {
         if self.layout.is_some() || self.columns.is_empty() {
             return String::new();
         }
-        let mut layout: Vec<_> = self.columns.iter().map(|column| (column.chars().count(), true)).collect();
+        let mut layout: Vec<_> = self
+            .columns
+            .iter()
+            .map(|column| (column.chars().count(), true))
+            .collect();
         for row in &self.buffered {
             for ((width, numbers), (text, number)) in layout.iter_mut().zip(row) {
                 *width = text.chars().count().min(WIDEST).max(*width);
                 *numbers &= number;
             }
         }
-        let mut out = line(self.columns.iter().map(|column| column.to_uppercase()), &layout);
+        let mut out = line(
+            self.columns.iter().map(|column| column.to_uppercase()),
+            &layout,
+        );
         for row in self.buffered.drain(..) {
             out.push_str(&line(row.into_iter().map(|(text, _)| text), &layout));
         }
@@ -137,10 +176,12 @@ impl Table {
 }
 
 fn line(cells: impl Iterator<Item = String>, layout: &[(usize, bool)]) -> String {
-    let cells = cells.zip(layout).map(|(text, (width, numbers))| match numbers {
-        true => format!("{text:>width$}"),
-        false => format!("{text:width$}"),
-    });
+    let cells = cells
+        .zip(layout)
+        .map(|(text, (width, numbers))| match numbers {
+            true => format!("{text:>width$}"),
+            false => format!("{text:width$}"),
+        });
     let mut out = cells.collect::<Vec<_>>().join("  ").trim_end().to_owned();
     out.push('\n');
     out
@@ -176,21 +217,27 @@ mod tests {
         });
         let back: Value = serde_saphyr::from_str(&yaml(&value)).unwrap();
         assert_eq!(back, value);
-        let items: String = value["objects"].as_array().unwrap().iter().map(yaml_item).collect();
+        let items: String = value["objects"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(yaml_item)
+            .collect();
         let back: Value = serde_saphyr::from_str(&format!("objects:\n{items}")).unwrap();
         assert_eq!(back["objects"], value["objects"]);
     }
 
     #[test]
     fn tables_are_aligned() {
-        let pins =
-            json!({"pins": [{"cid": "Qm1", "name": null, "size": 5}, {"cid": "Qm22", "name": "a\nb", "size": 1234}]});
+        let pins = json!({"pins": [{"cid": "Qm1", "name": null, "size": 5}, {"cid": "Qm22", "name": "a\nb", "size": 1234}]});
         let expected = "CID   NAME  SIZE\nQm1   -        5\nQm22  a\\nb  1234\n";
         assert_eq!(table(&pins), expected);
         // Fields that repeat the last item go, others stay.
-        let added = json!({"cid": "Qm2", "pinned": true, "roots": [{"cid": "Qm1"}, {"cid": "Qm2"}]});
+        let added =
+            json!({"cid": "Qm2", "pinned": true, "roots": [{"cid": "Qm1"}, {"cid": "Qm2"}]});
         assert_eq!(table(&added), "pinned  true\n\nCID\nQm1\nQm2\n");
-        let id = json!({"id": "12D3", "addresses": ["/ip4/1", "/ip4/2"], "none": [], "deep": {"a": 1}});
+        let id =
+            json!({"id": "12D3", "addresses": ["/ip4/1", "/ip4/2"], "none": [], "deep": {"a": 1}});
         assert_eq!(
             table(&id),
             "addresses  /ip4/1\n           /ip4/2\ndeep       {\"a\":1}\nid         12D3\nnone       -\n"
@@ -208,7 +255,11 @@ mod tests {
         assert_eq!(table.end(), "");
         // A cell as wide as a list of a thousand CIDs widens no column by as much.
         table = Table::default();
-        table.row(json!({"a": "x".repeat(100_000), "b": 1}).as_object().unwrap());
+        table.row(
+            json!({"a": "x".repeat(100_000), "b": 1})
+                .as_object()
+                .unwrap(),
+        );
         assert!(table.end().len() < 101_000);
     }
 }

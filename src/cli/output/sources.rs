@@ -28,7 +28,10 @@ pub(super) enum Sources {
 impl Context {
     /// The context of a command that sets up a node, and so must not depend on an earlier daemon or the service.
     pub fn standalone(&self) -> Context {
-        Context { sources: Sources::Own, ..Context::new(self.common.clone()) }
+        Context {
+            sources: Sources::Own,
+            ..Context::new(self.common.clone())
+        }
     }
 
     /// The context with the settings that the repo's daemon reads, unless `--config` names another file.
@@ -37,19 +40,31 @@ impl Context {
         let own = self.own_search();
 
         // The service can be configured before its first start.
-        if self.may_use_service() && Path::new(service::FILE).exists() && own.first_existing().is_none() {
+        if self.may_use_service()
+            && Path::new(service::FILE).exists()
+            && own.first_existing().is_none()
+        {
             context.common.repo = Some(service::REPO.into());
         }
-        let Ok(repo) = context.repo() else { return Ok(context) };
+        let Ok(repo) = context.repo() else {
+            return Ok(context);
+        };
 
         if let Some(named) = &own.named {
-            if let Some(launch) = Launch::load(&repo).ok().flatten().filter(|launch| launch.reads(named)) {
+            if let Some(launch) = Launch::load(&repo)
+                .ok()
+                .flatten()
+                .filter(|launch| launch.reads(named))
+            {
                 context.sources = Sources::Daemon(Box::new(launch), own);
             }
         } else if let Some(launch) = Launch::load(&repo)? {
             let search = launch.search()?;
             if let Some(unread) = own.first_existing().filter(|file| !launch.reads(file)) {
-                self.note(&format!("note: the daemon does not read {}; --config selects that file", unread.display()));
+                self.note(&format!(
+                    "note: the daemon does not read {}; --config selects that file",
+                    unread.display()
+                ));
             }
             context.sources = Sources::Daemon(Box::new(launch), search);
         }
@@ -66,15 +81,28 @@ impl Context {
 
     /// The repo's folder.
     pub fn repo(&self) -> Result<PathBuf, ConfigError> {
-        if service::has_run() && self.may_use_service() { Ok(service::REPO.into()) } else { self.own_repo() }
+        if service::has_run() && self.may_use_service() {
+            Ok(service::REPO.into())
+        } else {
+            self.own_repo()
+        }
     }
 
     fn own_repo(&self) -> Result<PathBuf, ConfigError> {
-        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), std::env::var_os("HOME"))
+        repo::folder(
+            self.common.repo.clone(),
+            std::env::var_os(repo::REPO_VARIABLE),
+            std::env::var_os("HOME"),
+        )
     }
 
     fn names_repo(&self) -> bool {
-        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), None).is_ok()
+        repo::folder(
+            self.common.repo.clone(),
+            std::env::var_os(repo::REPO_VARIABLE),
+            None,
+        )
+        .is_ok()
     }
 
     fn may_use_service(&self) -> bool {
@@ -85,8 +113,16 @@ impl Context {
 
     /// Names the service, if there is one and this command uses another repo by default.
     pub fn note_service(&self) {
-        if service::has_run() && !self.names_repo() && !self.repo().is_ok_and(|repo| repo == Path::new(service::REPO)) {
-            self.note(&format!("note: for this machine's service, use 'sudo ipfs-kit --repo {} …'", service::REPO));
+        if service::has_run()
+            && !self.names_repo()
+            && !self
+                .repo()
+                .is_ok_and(|repo| repo == Path::new(service::REPO))
+        {
+            self.note(&format!(
+                "note: for this machine's service, use 'sudo ipfs-kit --repo {} …'",
+                service::REPO
+            ));
         }
     }
 
@@ -95,17 +131,26 @@ impl Context {
         let own = self.own_search();
         match &self.sources {
             Sources::Daemon(_, search) => search.clone(),
-            Sources::Discovered if own.named.is_none() => Search { named: daemon_file(&own), ..own },
+            Sources::Discovered if own.named.is_none() => Search {
+                named: daemon_file(&own),
+                ..own
+            },
             Sources::Discovered | Sources::Own => own,
         }
     }
 
     fn own_search(&self) -> Search {
         Search {
-            named: self.common.config.clone().filter(|path| !path.as_os_str().is_empty()),
+            named: self
+                .common
+                .config
+                .clone()
+                .filter(|path| !path.as_os_str().is_empty()),
             here: ".".into(),
             repo: self.repo().ok(),
-            home: std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from),
+            home: std::env::var_os("HOME")
+                .filter(|home| !home.is_empty())
+                .map(PathBuf::from),
             system: SYSTEM_FOLDER.into(),
         }
     }
@@ -128,7 +173,13 @@ impl Context {
 
 /// The daemon's `--config` file, if it is readable and the working folder has no settings file.
 fn daemon_file(own: &Search) -> Option<PathBuf> {
-    let file = Launch::load(own.repo.as_ref()?).ok()??.search().ok()?.named?;
-    let has_own = own.first_existing().is_some_and(|found| found.parent() == Some(own.here.as_path()));
+    let file = Launch::load(own.repo.as_ref()?)
+        .ok()??
+        .search()
+        .ok()?
+        .named?;
+    let has_own = own
+        .first_existing()
+        .is_some_and(|found| found.parent() == Some(own.here.as_path()));
     (!has_own && file.is_file() && File::open(&file).is_ok()).then_some(file)
 }

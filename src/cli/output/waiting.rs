@@ -32,7 +32,11 @@ struct Lines {
     watched: bool,
 }
 
-static LINES: Mutex<Lines> = Mutex::new(Lines { shown: None, last_data: None, watched: false });
+static LINES: Mutex<Lines> = Mutex::new(Lines {
+    shown: None,
+    last_data: None,
+    watched: false,
+});
 
 fn lines() -> MutexGuard<'static, Lines> {
     LINES.lock().unwrap_or_else(PoisonError::into_inner)
@@ -65,7 +69,8 @@ impl Lines {
                 *shown = text;
             }
             None => {
-                let style = ProgressStyle::with_template("{msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
+                let style = ProgressStyle::with_template("{msg}")
+                    .unwrap_or_else(|_| ProgressStyle::default_spinner());
                 let bar = SCREEN.add(ProgressBar::new_spinner().with_style(style));
                 bar.set_message(text.clone());
                 self.shown = Some((bar, text));
@@ -135,13 +140,23 @@ fn text(reply: &WaitsReply, quiet: Duration) -> Option<String> {
 
 /// The progress of the request for the block.
 fn progress(peers: usize, wait: &WaitReply) -> String {
-    let WaitReply { coming, asked, refused, providers, .. } = *wait;
+    let WaitReply {
+        coming,
+        asked,
+        refused,
+        providers,
+        ..
+    } = *wait;
     let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
     match peers {
         0 => "no peer is connected; connect one that has it: ipfs-kit connect ADDR".into(),
         _ if coming > 0 => format!("receiving it: {} so far", bytes(coming)),
         _ => {
-            let without = if refused > 0 { format!(" ({refused} without it)") } else { String::new() };
+            let without = if refused > 0 {
+                format!(" ({refused} without it)")
+            } else {
+                String::new()
+            };
             let (peers, providers) = (count(peers, "peer"), count(providers, "provider"));
             format!("{peers} connected, {asked} asked{without}, {providers} found")
         }
@@ -154,17 +169,40 @@ mod tests {
 
     #[test]
     fn waits_are_shown_after_two_seconds_or_at_once_without_peers() {
-        let wait = WaitReply { cid: "CID".into(), waited_ms: 1900, asked: 3, refused: 2, ..WaitReply::default() };
-        let mut reply = WaitsReply { peers: 3, waits: vec![wait] };
+        let wait = WaitReply {
+            cid: "CID".into(),
+            waited_ms: 1900,
+            asked: 3,
+            refused: 2,
+            ..WaitReply::default()
+        };
+        let mut reply = WaitsReply {
+            peers: 3,
+            waits: vec![wait],
+        };
         assert_eq!(text(&reply, Duration::MAX), None);
         reply.waits[0].waited_ms = 2000;
         let shown = text(&reply, Duration::MAX).unwrap();
-        assert!(shown.starts_with("waiting for CID\n  3 peers connected, 3 asked (2 without it), 0 providers found\n"));
-        assert_eq!(text(&reply, Duration::from_secs(1)), None, "other data arrived");
+        assert!(shown.starts_with(
+            "waiting for CID\n  3 peers connected, 3 asked (2 without it), 0 providers found\n"
+        ));
+        assert_eq!(
+            text(&reply, Duration::from_secs(1)),
+            None,
+            "other data arrived"
+        );
         reply.waits[0].coming = 2048;
-        assert!(text(&reply, Duration::MAX).unwrap().contains("receiving it: 2.0 KiB so far"));
+        assert!(
+            text(&reply, Duration::MAX)
+                .unwrap()
+                .contains("receiving it: 2.0 KiB so far")
+        );
         (reply.peers, reply.waits[0].waited_ms) = (0, 200);
-        assert!(text(&reply, Duration::MAX).unwrap().contains("ipfs-kit connect ADDR"));
+        assert!(
+            text(&reply, Duration::MAX)
+                .unwrap()
+                .contains("ipfs-kit connect ADDR")
+        );
         reply.waits.clear();
         assert_eq!(text(&reply, Duration::MAX), None);
     }

@@ -7,7 +7,9 @@ use futures::future::join_all;
 use super::tasks::{MIN_TASK_LIFETIME, wait_ms};
 use crate::base::{Cid, Kind};
 use crate::cluster::local::lock;
-use crate::cluster::model::{Receipt, TaskId, TaskRecord, TaskSpec, refused, spec::check_author, view::Via};
+use crate::cluster::model::{
+    Receipt, TaskId, TaskRecord, TaskSpec, refused, spec::check_author, view::Via,
+};
 use crate::cluster::tasks::{
     Submitter,
     batch_calls::{self, Call, Ticket},
@@ -38,7 +40,10 @@ pub(crate) struct BatchOptions {
 
 /// What is known about an accepted task.
 pub(crate) enum Accepted {
-    Receipts { accepted: Box<Receipt>, outcome: Option<Box<Receipt>> },
+    Receipts {
+        accepted: Box<Receipt>,
+        outcome: Option<Box<Receipt>>,
+    },
     Record(Box<TaskRecord>),
 }
 
@@ -67,9 +72,26 @@ impl Cluster {
 
         let mut checked = Vec::with_capacity(tasks.len());
         let mut valid = Vec::with_capacity(tasks.len());
-        for NewTask { kind, input, params, priority } in tasks {
-            let spec = submit::spec(link, priority, &kind, input, params, options.timeout.max(MIN_TASK_LIFETIME));
-            let spec = if options.wait.is_some() { spec.transient(link.log_ms()) } else { spec };
+        for NewTask {
+            kind,
+            input,
+            params,
+            priority,
+        } in tasks
+        {
+            let spec = submit::spec(
+                link,
+                priority,
+                &kind,
+                input,
+                params,
+                options.timeout.max(MIN_TASK_LIFETIME),
+            );
+            let spec = if options.wait.is_some() {
+                spec.transient(link.log_ms())
+            } else {
+                spec
+            };
             let task = spec.id();
             let verdict = check(author, &spec);
             if verdict.is_ok() {
@@ -100,10 +122,15 @@ impl Cluster {
         BatchOptions { timeout, wait, .. }: BatchOptions,
     ) -> Result<Accepted, ClusterError> {
         let accepted = Box::new(match queued {
-            Queued::ForRecord(ticket) => return Ok(Accepted::Record(Box::new(ticket.record(author, timeout).await?))),
+            Queued::ForRecord(ticket) => {
+                return Ok(Accepted::Record(Box::new(
+                    ticket.record(author, timeout).await?,
+                )));
+            }
             Queued::ForReceipt(ticket) => ticket.receipt(author, timeout).await?,
             Queued::Published(spec, sent) => {
-                let submitted = submit::until_accepted(author, task, &spec, Some(sent), timeout).await?;
+                let submitted =
+                    submit::until_accepted(author, task, &spec, Some(sent), timeout).await?;
                 lock(&self.inner.published).insert(task, spec);
                 submitted.accepted
             }
@@ -111,10 +138,16 @@ impl Cluster {
 
         // The task is accepted, whatever keeps its outcome from arriving in time.
         let outcome = match wait {
-            Some(wait) => self.wait_outcome(task, Duration::from_millis(wait_ms(wait).into())).await.ok(),
+            Some(wait) => self
+                .wait_outcome(task, Duration::from_millis(wait_ms(wait).into()))
+                .await
+                .ok(),
             None => None,
         };
-        Ok(Accepted::Receipts { accepted, outcome: outcome.map(Box::new) })
+        Ok(Accepted::Receipts {
+            accepted,
+            outcome: outcome.map(Box::new),
+        })
     }
 }
 
@@ -124,15 +157,43 @@ fn check(author: &Submitter, spec: &TaskSpec) -> Result<(), ClusterError> {
     check_author(author.link.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
 }
 
-fn enqueue(author: &Submitter, specs: Vec<(TaskId, Arc<TaskSpec>)>, options: BatchOptions) -> Vec<Queued> {
+fn enqueue(
+    author: &Submitter,
+    specs: Vec<(TaskId, Arc<TaskSpec>)>,
+    options: BatchOptions,
+) -> Vec<Queued> {
     if options.via == Via::Gossip {
-        let specs: Vec<_> = specs.into_iter().map(|(_, spec)| Publication::Own(spec)).collect();
+        let specs: Vec<_> = specs
+            .into_iter()
+            .map(|(_, spec)| Publication::Own(spec))
+            .collect();
         let sent = publisher::enqueue(author, specs.iter().cloned());
-        return specs.into_iter().zip(sent).map(|(spec, sent)| Queued::Published(spec, sent)).collect();
+        return specs
+            .into_iter()
+            .zip(sent)
+            .map(|(spec, sent)| Queued::Published(spec, sent))
+            .collect();
     }
 
-    let wait_ms = options.wait.filter(|_| !options.needs_receipts).map(wait_ms);
-    let calls = specs.into_iter().map(|(task, spec)| Call { task, spec, wait_ms }).collect();
-    let queued = if wait_ms.is_some() { Queued::ForRecord } else { Queued::ForReceipt };
-    batch_calls::enqueue(author, calls).into_iter().map(queued).collect()
+    let wait_ms = options
+        .wait
+        .filter(|_| !options.needs_receipts)
+        .map(wait_ms);
+    let calls = specs
+        .into_iter()
+        .map(|(task, spec)| Call {
+            task,
+            spec,
+            wait_ms,
+        })
+        .collect();
+    let queued = if wait_ms.is_some() {
+        Queued::ForRecord
+    } else {
+        Queued::ForReceipt
+    };
+    batch_calls::enqueue(author, calls)
+        .into_iter()
+        .map(queued)
+        .collect()
 }

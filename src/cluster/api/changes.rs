@@ -15,19 +15,35 @@ pub(crate) enum Change {
     /// A member was admitted, changed or removed.
     Members,
     /// A task has entered `state`. Its `record` may be ahead of that, or deleted.
-    Task { id: TaskId, state: TaskState, worker: Option<PeerId>, record: Option<Box<TaskRecord>> },
+    Task {
+        id: TaskId,
+        state: TaskState,
+        worker: Option<PeerId>,
+        record: Option<Box<TaskRecord>>,
+    },
     /// A pin has changed; `pinned` is the state when the change is read.
     Pin { cid: Cid, pinned: bool },
     /// A detached job is in `state`, with the result `cid`.
-    Job { id: String, state: String, cid: Option<String> },
+    Job {
+        id: String,
+        state: String,
+        cid: Option<String>,
+    },
     /// Changes were skipped, by a slow reader or a snapshot.
     Missed,
 }
 
 fn change(applied: &State, event: Event) -> Option<Change> {
     let task = |id, state, node: Option<NodeId>| {
-        let worker = node.and_then(|node| applied.member(node).ok()?).map(|member| member.peer);
-        Some(Change::Task { id, state, worker, record: applied.task(&id).ok().flatten().map(Box::new) })
+        let worker = node
+            .and_then(|node| applied.member(node).ok()?)
+            .map(|member| member.peer);
+        Some(Change::Task {
+            id,
+            state,
+            worker,
+            record: applied.task(&id).ok().flatten().map(Box::new),
+        })
     };
     match event {
         Event::MemberChanged { .. } | Event::MemberRemoved { .. } => Some(Change::Members),
@@ -46,7 +62,15 @@ fn job(applied: &State, id: &str, revision: u64) -> Option<Change> {
     let rows = applied.rows(&JobRows::path(id), "", 1).ok()?;
     let JobRow { state, cid, .. } = JobRows::decode(&rows).ok()?.remove(id)?;
     let is_replaced = rows.first()?.revision != Some(revision);
-    Some(if is_replaced { Change::Missed } else { Change::Job { id: id.into(), state, cid } })
+    Some(if is_replaced {
+        Change::Missed
+    } else {
+        Change::Job {
+            id: id.into(),
+            state,
+            cid,
+        }
+    })
 }
 
 /// Neither the result of a task nor the end of a move between pools is a change to users.
@@ -61,34 +85,47 @@ impl Cluster {
     /// On a master, the changes from now on.
     pub(crate) fn changes(&self) -> Option<impl Stream<Item = Change> + Send + use<>> {
         let raft = self.raft()?;
-        Some(BroadcastStream::new(raft.events()).filter_map(move |event| {
-            future::ready(match event {
-                Ok((_, event)) => change(raft.state(), event),
-                Err(Lagged(_)) => Some(Change::Missed),
-            })
-        }))
+        Some(
+            BroadcastStream::new(raft.events()).filter_map(move |event| {
+                future::ready(match event {
+                    Ok((_, event)) => change(raft.state(), event),
+                    Err(Lagged(_)) => Some(Change::Missed),
+                })
+            }),
+        )
     }
 
     /// On a master, the final states of the tasks that end from now on. It reads no records, and a slow reader misses some.
     pub(crate) fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
-        Some(BroadcastStream::new(self.raft()?.events()).filter_map(|event| {
-            future::ready(match event {
-                Ok((_, Event::TaskEnded { state, .. })) => Some(state),
-                _ => None,
-            })
-        }))
+        Some(
+            BroadcastStream::new(self.raft()?.events()).filter_map(|event| {
+                future::ready(match event {
+                    Ok((_, Event::TaskEnded { state, .. })) => Some(state),
+                    _ => None,
+                })
+            }),
+        )
     }
 
     /// The known masters, the leader first.
     pub(crate) fn master_peers(&self) -> Vec<PeerId> {
-        let Ok(link) = self.link() else { return Vec::new() };
-        let (mut peers, leader) = (Vec::from_iter(link.masters().iter().map(|master| master.peer)), link.leader());
+        let Ok(link) = self.link() else {
+            return Vec::new();
+        };
+        let (mut peers, leader) = (
+            Vec::from_iter(link.masters().iter().map(|master| master.peer)),
+            link.leader(),
+        );
         peers.sort_by_key(|peer| Some(*peer) != leader);
         peers
     }
 
     /// Checks that `peer` is a member by this certificate; only masters know of removals.
-    pub(crate) async fn verify_member(&self, peer: PeerId, certificate: &Certificate) -> Result<(), ClusterError> {
+    pub(crate) async fn verify_member(
+        &self,
+        peer: PeerId,
+        certificate: &Certificate,
+    ) -> Result<(), ClusterError> {
         let link = self.link()?;
         certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
         admission::refuse_removed(&link, certificate).await
@@ -96,6 +133,7 @@ impl Cluster {
 
     /// Whether this node is a master without other masters or workers.
     pub(crate) fn is_only_member(&self) -> bool {
-        self.raft().is_some_and(|raft| raft.state().meta().is_ok_and(|meta| meta.members == 1))
+        self.raft()
+            .is_some_and(|raft| raft.state().meta().is_ok_and(|meta| meta.members == 1))
     }
 }

@@ -27,17 +27,28 @@ impl Cluster {
                 Ok(Some(status)) if status.complete() > 0 => return Ok(status),
                 Ok(Some(status)) => {
                     if let Some(reason) = status.replicas.into_iter().find_map(|copy| copy.reason) {
-                        return Err(refused(Kind::NotFound, format!("no member can copy {root}: {reason}")));
+                        return Err(refused(
+                            Kind::NotFound,
+                            format!("no member can copy {root}: {reason}"),
+                        ));
                     }
                 }
-                Ok(None) => return Err(refused(Kind::Conflict, format!("{root} was unpinned before it was copied"))),
-                Err(error) if matches!(error.kind(), Kind::Offline | Kind::Busy | Kind::Timeout) => {
+                Ok(None) => {
+                    return Err(refused(
+                        Kind::Conflict,
+                        format!("{root} was unpinned before it was copied"),
+                    ));
+                }
+                Err(error)
+                    if matches!(error.kind(), Kind::Offline | Kind::Busy | Kind::Timeout) =>
+                {
                     last_activity = time::now();
                 }
                 Err(error) => return Err(error),
             }
 
-            tokio::time::sleep((began.elapsed() / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+            tokio::time::sleep((began.elapsed() / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL))
+                .await;
         }
     }
 }

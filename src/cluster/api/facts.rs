@@ -8,28 +8,37 @@ use crate::cluster::membership::facts::{self, REPEAT_MS};
 use crate::cluster::state::facts::Facts;
 use crate::cluster::{Cluster, ClusterError};
 
-const RETRY: Backoff = Backoff { base: Duration::from_millis(50), max: Duration::from_secs(15) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(50),
+    max: Duration::from_secs(15),
+};
 
 impl Cluster {
     /// Publishes these facts in each membership of this node.
     pub(crate) fn describe(&self, facts: Facts) {
         let (cluster, mut roles) = (self.clone(), self.watch_role());
-        self.inner.parts.tasks.spawn("name of this member", async move {
-            loop {
-                if let Ok(link) = cluster.link() {
-                    tokio::select! {
-                        () = publish(&link, &facts) => {}
-                        () = link.tasks.stopped() => {}
+        self.inner
+            .parts
+            .tasks
+            .spawn("name of this member", async move {
+                loop {
+                    if let Ok(link) = cluster.link() {
+                        tokio::select! {
+                            () = publish(&link, &facts) => {}
+                            () = link.tasks.stopped() => {}
+                        }
                     }
+                    let _ = tokio::time::timeout(Duration::from_millis(REPEAT_MS), roles.changed())
+                        .await;
                 }
-                let _ = tokio::time::timeout(Duration::from_millis(REPEAT_MS), roles.changed()).await;
-            }
-        });
+            });
     }
 
     /// The facts of the members; none if no master can tell them.
     pub(crate) async fn member_facts(&self) -> BTreeMap<PeerId, Facts> {
-        let Ok(link) = self.link() else { return BTreeMap::new() };
+        let Ok(link) = self.link() else {
+            return BTreeMap::new();
+        };
         Box::pin(facts::list(&link)).await.unwrap_or_default()
     }
 

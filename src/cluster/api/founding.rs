@@ -34,16 +34,31 @@ impl Cluster {
     /// Answers nodes that prove the secret from now on.
     pub(crate) fn enrolment(&self, options: FoundingOptions) -> Result<Enrolment, ClusterError> {
         let (parts, cluster) = (&self.inner.parts, self.clone());
-        self.inner.founds_itself.store(options.expect.is_some(), Ordering::Relaxed);
-        let founding = Arc::new(Founding::open(options, parts.net.clone(), parts.repo.dir())?);
+        self.inner
+            .founds_itself
+            .store(options.expect.is_some(), Ordering::Relaxed);
+        let founding = Arc::new(Founding::open(
+            options,
+            parts.net.clone(),
+            parts.repo.dir(),
+        )?);
         if founding.options.secret_file.is_some() {
-            parts.tasks.spawn("founding server", founding.clone().serve(move || cluster.link().ok()));
-            parts.tasks.spawn("reports to another cluster", self.clone().report_stranding(founding.clone()));
+            parts.tasks.spawn(
+                "founding server",
+                founding.clone().serve(move || cluster.link().ok()),
+            );
+            parts.tasks.spawn(
+                "reports to another cluster",
+                self.clone().report_stranding(founding.clone()),
+            );
         }
         if self.membership().is_none() {
             self.explain_absence("it is still looking for its masters".into());
         }
-        Ok(Enrolment { cluster: self.clone(), founding })
+        Ok(Enrolment {
+            cluster: self.clone(),
+            founding,
+        })
     }
 
     async fn report_stranding(self, founding: Arc<Founding>) {
@@ -60,7 +75,11 @@ impl Cluster {
         self.check_not_member()?;
         let why = "cluster.expect is set, so the masters found the cluster by themselves, and this would make a second \
                    one; 'ipfs-kit cluster status' says what they wait for";
-        if self.inner.founds_itself.load(Ordering::Relaxed) { Err(refused(Kind::Conflict, why)) } else { Ok(()) }
+        if self.inner.founds_itself.load(Ordering::Relaxed) {
+            Err(refused(Kind::Conflict, why))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -68,11 +87,14 @@ impl Enrolment {
     /// Returns when this node is a member; fails only if trying again cannot help.
     pub fn complete(&self) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
-            let (mut dialled, mut last, mut since, mut due) = (Dialled::new(), String::new(), time::now(), REMINDER.0);
+            let (mut dialled, mut last, mut since, mut due) =
+                (Dialled::new(), String::new(), time::now(), REMINDER.0);
             while self.cluster.membership().is_none() {
                 let obstacle = match self.round(&mut dialled).await {
                     Ok(()) | Err(ClusterError::AlreadyMember { .. }) => continue,
-                    Err(e) if matches!(e.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => e.to_string(),
+                    Err(e) if matches!(e.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => {
+                        e.to_string()
+                    }
                     Err(error) => return Err(error),
                 };
                 if obstacle != last {
@@ -82,7 +104,9 @@ impl Enrolment {
                     tracing::warn!("{obstacle}; trying again");
                     due += REMINDER.1;
                 }
-                let pause = (since.elapsed() / 4).clamp(PAUSE.0, PAUSE.1).mul_f64(0.5 + random::fraction());
+                let pause = (since.elapsed() / 4)
+                    .clamp(PAUSE.0, PAUSE.1)
+                    .mul_f64(0.5 + random::fraction());
                 let _ = tokio::time::timeout(pause, self.founding.called.notified()).await;
             }
             self.founding.save(Stage::Founded)
@@ -99,7 +123,10 @@ impl Enrolment {
             founding.save(Stage::Founded)?;
             return cluster.join(vec![address_of(*master)], token, role).await;
         }
-        let obstacle = match (founding.stage(), founding.options.expect.filter(|_| role == Role::Master)) {
+        let obstacle = match (
+            founding.stage(),
+            founding.options.expect.filter(|_| role == Role::Master),
+        ) {
             (Stage::Voting(vote), Some(expect)) if !survey.is_founded => {
                 let view = founding.view(&survey, expect, vote);
                 match view.decide(random::u64()) {
@@ -112,25 +139,44 @@ impl Enrolment {
                 }
                 view.obstacle()
             }
-            (_, Some(_)) => "the cluster was founded before, and none of its masters answers".into(),
+            (_, Some(_)) => {
+                "the cluster was founded before, and none of its masters answers".into()
+            }
             (_, None) => "no master of a cluster answers yet".into(),
         };
-        Err(refused(Kind::Offline, [obstacle].into_iter().chain(survey.errors).collect::<Vec<_>>().join("; ")))
+        Err(refused(
+            Kind::Offline,
+            [obstacle]
+                .into_iter()
+                .chain(survey.errors)
+                .collect::<Vec<_>>()
+                .join("; "),
+        ))
     }
 
     async fn found(&self) -> Result<(), ClusterError> {
         tracing::info!("this master founds the cluster");
         // Another round could withdraw the ballot of a cluster that is on disk already.
-        let fatal = |error| refused(Kind::Conflict, format!("the founding continues at the next start: {error}"));
-        if let (Err(error), None) =
-            (self.cluster.init_with(self.founding.options.timing).await, self.cluster.membership())
-        {
+        let fatal = |error| {
+            refused(
+                Kind::Conflict,
+                format!("the founding continues at the next start: {error}"),
+            )
+        };
+        if let (Err(error), None) = (
+            self.cluster.init_with(self.founding.options.timing).await,
+            self.cluster.membership(),
+        ) {
             return Err(fatal(error));
         }
         // Alone it takes a few syncs; each admission would interrupt it.
         if let Some(raft) = self.cluster.raft() {
             let mut status = raft.watch();
-            let raised = status.wait_for(|_| raft.state().level().is_ok_and(|level| level == FEATURE_LEVEL));
+            let raised = status.wait_for(|_| {
+                raft.state()
+                    .level()
+                    .is_ok_and(|level| level == FEATURE_LEVEL)
+            });
             let _ = tokio::time::timeout(LEVEL_LIMIT, raised).await;
         }
         Ok(())

@@ -4,8 +4,8 @@ use futures::Stream;
 
 use crate::cluster::health::alert_events::{self, AlertEvent, CALL_LIMIT};
 use crate::cluster::link::{
-    REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, member_messages::MembersRequest, payload, rpc::StatusResponse,
-    unexpected,
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, member_messages::MembersRequest, payload,
+    rpc::StatusResponse, unexpected,
 };
 use crate::cluster::model::{
     alerts::{problems, problems_with_wiped},
@@ -21,11 +21,30 @@ impl Cluster {
     /// [`ClusterError::NotMember`], [`ClusterError::NoLeader`] when no master can be reached.
     pub async fn status(&self) -> Result<ClusterStatus, ClusterError> {
         let link = self.link()?;
-        let me = MeStatus { peer: link.peer, role: link.role, node: link.node };
-        match link.call_any_master(RpcRequest::Status, REQUEST_TIMEOUT).await? {
-            RpcResponse::Status(StatusResponse { leader, term, committed, applied, members }) => {
-                Ok(ClusterStatus { cluster: link.cluster, leader, term, committed, applied, me, members })
-            }
+        let me = MeStatus {
+            peer: link.peer,
+            role: link.role,
+            node: link.node,
+        };
+        match link
+            .call_any_master(RpcRequest::Status, REQUEST_TIMEOUT)
+            .await?
+        {
+            RpcResponse::Status(StatusResponse {
+                leader,
+                term,
+                committed,
+                applied,
+                members,
+            }) => Ok(ClusterStatus {
+                cluster: link.cluster,
+                leader,
+                term,
+                committed,
+                applied,
+                me,
+                members,
+            }),
             _ => Err(unexpected(link.peer)),
         }
     }
@@ -36,7 +55,12 @@ impl Cluster {
     /// As [`Cluster::status`].
     pub async fn feature_level(&self) -> Result<u32, ClusterError> {
         let link = self.link()?;
-        payload!(link, Level, link.call_any_master(RpcRequest::Level, REQUEST_TIMEOUT).await?)
+        payload!(
+            link,
+            Level,
+            link.call_any_master(RpcRequest::Level, REQUEST_TIMEOUT)
+                .await?
+        )
     }
 
     /// The open alerts, the oldest first, as the leader knows them; waits for an election in progress.
@@ -45,12 +69,19 @@ impl Cluster {
     /// As [`Cluster::status`].
     pub async fn alerts(&self) -> Result<Vec<Alert>, ClusterError> {
         let link = self.link()?;
-        payload!(link, Alerts, link.wait_for_leader(RpcRequest::Alerts, REQUEST_TIMEOUT).await?)
+        payload!(
+            link,
+            Alerts,
+            link.wait_for_leader(RpcRequest::Alerts, REQUEST_TIMEOUT)
+                .await?
+        )
     }
 
     /// As [`Cluster::alerts`], without waiting for an election; none if the leader does not answer.
     pub(crate) async fn alerts_at_once(&self) -> Vec<Alert> {
-        let Ok(link) = self.link() else { return Vec::new() };
+        let Ok(link) = self.link() else {
+            return Vec::new();
+        };
         match link.call_leader(RpcRequest::Alerts, REQUEST_TIMEOUT).await {
             Ok(RpcResponse::Alerts(alerts)) => alerts,
             _ => Vec::new(),
@@ -63,7 +94,12 @@ impl Cluster {
     /// [`ClusterError::NotMember`].
     pub fn warnings(&self) -> Result<Vec<String>, ClusterError> {
         let link = self.link()?;
-        Ok(link.stranding().into_iter().chain(clock::warnings(&link)).chain(self.privacy_warnings()).collect())
+        Ok(link
+            .stranding()
+            .into_iter()
+            .chain(clock::warnings(&link))
+            .chain(self.privacy_warnings())
+            .collect())
     }
 
     /// Says so, with the remedy, if this member's join addresses lead to another cluster.
@@ -77,7 +113,10 @@ impl Cluster {
         if let (None, Ok(link)) = (status.leader, self.link())
             && let Ok(RpcResponse::Members(wiped)) = link.call_any_master(request, CALL_LIMIT).await
         {
-            let names = wiped.into_iter().map(|(peer, facts)| (peer, facts.name)).collect();
+            let names = wiped
+                .into_iter()
+                .map(|(peer, facts)| (peer, facts.name))
+                .collect();
             return problems_with_wiped(&status.members, &names);
         }
         problems(status.leader.is_some(), &status.members)
@@ -89,14 +128,23 @@ impl Cluster {
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.
     pub async fn resources(&self) -> Result<Vec<MemberResources>, ClusterError> {
         let link = self.link()?;
-        payload!(link, Resources, link.wait_for_leader(RpcRequest::Resources, REQUEST_TIMEOUT).await?)
+        payload!(
+            link,
+            Resources,
+            link.wait_for_leader(RpcRequest::Resources, REQUEST_TIMEOUT)
+                .await?
+        )
     }
 
     /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its last leader only.
     pub(crate) async fn measure_leader(&self) {
-        let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else { return };
+        let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else {
+            return;
+        };
         let status = link.call_any_master(RpcRequest::Status, CALL_LIMIT).await;
-        link.metrics.no_leader(!matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()));
+        link.metrics.no_leader(
+            !matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()),
+        );
     }
 
     /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens and the others stay.
@@ -104,7 +152,9 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].
-    pub fn alert_events(&self) -> Result<impl Stream<Item = AlertEvent> + Send + use<>, ClusterError> {
+    pub fn alert_events(
+        &self,
+    ) -> Result<impl Stream<Item = AlertEvent> + Send + use<>, ClusterError> {
         let link = self.link()?;
         Ok(alert_events::watch(link))
     }

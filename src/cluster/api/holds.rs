@@ -13,7 +13,9 @@ use crate::cluster::link::{
 use crate::cluster::state::{PinId, catalog::EntryId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::hold_messages::{ClusterHolds, ExpiringPin, RootUsage, StrongerPin};
+pub(crate) use crate::cluster::link::hold_messages::{
+    ClusterHolds, ExpiringPin, RootUsage, StrongerPin,
+};
 
 const WALK_TIMEOUT: Duration = Duration::from_millis(WAIT_MS as u64);
 /// The cluster's status does not wait longer for its notes.
@@ -30,18 +32,31 @@ impl Cluster {
     }
 
     /// A page of the held roots, and its end if more may follow.
-    pub(crate) async fn usage(&self, after: Option<PinId>) -> Result<(Vec<RootUsage>, Option<PinId>), ClusterError> {
-        match self.ask_holds(HoldsRequest::Usage { after }, WALK_TIMEOUT).await? {
+    pub(crate) async fn usage(
+        &self,
+        after: Option<PinId>,
+    ) -> Result<(Vec<RootUsage>, Option<PinId>), ClusterError> {
+        match self
+            .ask_holds(HoldsRequest::Usage { after }, WALK_TIMEOUT)
+            .await?
+        {
             HoldsResponse::Usage { roots, next } => Ok((roots, next)),
             _ => Err(unexpected(self.link()?.peer)),
         }
     }
 
     /// The user's pins that have more copies than [`Cluster::pin_add_to`] would ask for.
-    pub(crate) async fn stronger_pins(&self, cids: &[Cid], pool: Pool) -> Result<Vec<StrongerPin>, ClusterError> {
+    pub(crate) async fn stronger_pins(
+        &self,
+        cids: &[Cid],
+        pool: Pool,
+    ) -> Result<Vec<StrongerPin>, ClusterError> {
         let mut lowered = Vec::new();
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            match self.ask_holds(HoldsRequest::Lowered(part.to_vec(), pool), REQUEST_TIMEOUT).await {
+            match self
+                .ask_holds(HoldsRequest::Lowered(part.to_vec(), pool), REQUEST_TIMEOUT)
+                .await
+            {
                 Ok(HoldsResponse::Lowered(found)) => lowered.extend(found),
                 Ok(_) => return Err(unexpected(self.link()?.peer)),
                 Err(ClusterError::Outdated { .. }) => break,
@@ -52,10 +67,16 @@ impl Cluster {
     }
 
     /// Those of the pins at these ids that expire; none if the leader runs an earlier release.
-    pub(crate) async fn expiring_pins(&self, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, ClusterError> {
+    pub(crate) async fn expiring_pins(
+        &self,
+        ids: &[EntryId],
+    ) -> Result<Vec<ExpiringPin>, ClusterError> {
         let mut expiring = Vec::new();
         for part in ids.chunks(IDS_PER_CALL) {
-            match self.ask_holds(HoldsRequest::Expiring(part.to_vec()), REQUEST_TIMEOUT).await {
+            match self
+                .ask_holds(HoldsRequest::Expiring(part.to_vec()), REQUEST_TIMEOUT)
+                .await
+            {
                 Ok(HoldsResponse::Expiring(found)) => expiring.extend(found),
                 Ok(_) => return Err(unexpected(self.link()?.peer)),
                 Err(ClusterError::Outdated { .. }) => break,
@@ -66,8 +87,15 @@ impl Cluster {
     }
 
     /// The buckets on which the copies of these holders depend, as far as they tell.
-    pub(crate) async fn buckets_of_copies(&self, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
-        match self.ask_holds(HoldsRequest::CopyBuckets(root, holders), WALK_TIMEOUT).await {
+    pub(crate) async fn buckets_of_copies(
+        &self,
+        root: Cid,
+        holders: Vec<PeerId>,
+    ) -> BTreeMap<PeerId, Vec<String>> {
+        match self
+            .ask_holds(HoldsRequest::CopyBuckets(root, holders), WALK_TIMEOUT)
+            .await
+        {
             Ok(HoldsResponse::CopyBuckets(buckets)) => buckets,
             _ => BTreeMap::new(),
         }
@@ -76,8 +104,14 @@ impl Cluster {
     /// The buckets to which several members archive; `None` if no leader tells at once.
     pub(crate) async fn shared_buckets(&self) -> Option<BTreeMap<String, Vec<PeerId>>> {
         let link = self.link().ok()?;
-        let call = link.call_leader(RpcRequest::Holds(Box::new(HoldsRequest::SharedBuckets)), REQUEST_TIMEOUT);
-        let Ok(Ok(RpcResponse::Holds(response))) = tokio::time::timeout(NOTES_TIMEOUT, call).await else { return None };
+        let call = link.call_leader(
+            RpcRequest::Holds(Box::new(HoldsRequest::SharedBuckets)),
+            REQUEST_TIMEOUT,
+        );
+        let Ok(Ok(RpcResponse::Holds(response))) = tokio::time::timeout(NOTES_TIMEOUT, call).await
+        else {
+            return None;
+        };
         match *response {
             HoldsResponse::SharedBuckets(shared) => Some(shared),
             _ => None,
@@ -86,8 +120,21 @@ impl Cluster {
 
     /// Reserves the pin requests of a name for this member's own token, or frees them. Returns the other member that
     /// has the name; none if the leader runs an earlier release.
-    pub(crate) async fn claim_account(&self, name: &str, is_claimed: bool) -> Result<Option<PeerId>, ClusterError> {
-        match self.ask_holds(HoldsRequest::Account { name: name.into(), is_claimed }, REQUEST_TIMEOUT).await {
+    pub(crate) async fn claim_account(
+        &self,
+        name: &str,
+        is_claimed: bool,
+    ) -> Result<Option<PeerId>, ClusterError> {
+        match self
+            .ask_holds(
+                HoldsRequest::Account {
+                    name: name.into(),
+                    is_claimed,
+                },
+                REQUEST_TIMEOUT,
+            )
+            .await
+        {
             Ok(HoldsResponse::Account(other)) => Ok(other),
             Ok(_) => Err(unexpected(self.link()?.peer)),
             Err(ClusterError::Outdated { .. }) => Ok(None),
@@ -102,7 +149,10 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<HoldsResponse, ClusterError>> {
         Box::pin(async move {
             let link = self.link()?;
-            match link.wait_for_leader(RpcRequest::Holds(Box::new(request)), timeout).await? {
+            match link
+                .wait_for_leader(RpcRequest::Holds(Box::new(request)), timeout)
+                .await?
+            {
                 RpcResponse::Holds(response) => Ok(*response),
                 _ => Err(unexpected(link.peer)),
             }

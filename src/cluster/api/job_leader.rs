@@ -10,7 +10,9 @@ use tokio::sync::mpsc;
 
 use crate::base::{Cid, HasKind, Kind, PeerId, Role};
 pub(crate) use crate::cluster::jobs::{JobCall, JobRow, JobRows};
-use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected};
+use crate::cluster::link::{
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected,
+};
 use crate::cluster::model::{refused, spec::IN_JOB, storage};
 use crate::cluster::service::Services;
 use crate::cluster::settings;
@@ -20,7 +22,9 @@ use crate::cluster::state::{
     rows::{Table, Write},
 };
 use crate::cluster::tasks::TaskServer;
-use crate::cluster::{Certificate, Cluster, ClusterError, ClusterId, TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::cluster::{
+    Certificate, Cluster, ClusterError, ClusterId, TaskId, TaskRecord, TaskSpec, TaskState,
+};
 
 const RETRY: Duration = Duration::from_millis(100);
 /// How often the term is compared, in case the leadership was lost and won again unseen.
@@ -43,16 +47,30 @@ pub(crate) struct JobLeader {
 
 impl Cluster {
     /// Calls the jobs on the leader, whose answer may take `wait_ms`.
-    pub(crate) async fn call_jobs(&self, request: String, wait_ms: u32) -> Result<String, ClusterError> {
-        let (link, limit) = (self.link()?, REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into()));
-        match link.wait_for_leader(RpcRequest::Jobs { request, wait_ms }, limit).await? {
+    pub(crate) async fn call_jobs(
+        &self,
+        request: String,
+        wait_ms: u32,
+    ) -> Result<String, ClusterError> {
+        let (link, limit) = (
+            self.link()?,
+            REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into()),
+        );
+        match link
+            .wait_for_leader(RpcRequest::Jobs { request, wait_ms }, limit)
+            .await?
+        {
             RpcResponse::Jobs(response) => Ok(response),
             _ => Err(unexpected(link.peer)),
         }
     }
 
     /// On the leader: answers a verified member's call that has come another way.
-    pub(crate) async fn answer_jobs(&self, from: &Certificate, request: String) -> Result<String, ClusterError> {
+    pub(crate) async fn answer_jobs(
+        &self,
+        from: &Certificate,
+        request: String,
+    ) -> Result<String, ClusterError> {
         let services = self.services()?;
         services
             .link
@@ -65,13 +83,18 @@ impl Cluster {
     }
 
     /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold, as a whole or as a part.
-    pub(crate) async fn pin_status_without_jobs(&self, root: Cid) -> Result<Option<PinStatus>, ClusterError> {
+    pub(crate) async fn pin_status_without_jobs(
+        &self,
+        root: Cid,
+    ) -> Result<Option<PinStatus>, ClusterError> {
         let mut status = None;
         let mut open = vec![root];
         let mut seen = BTreeSet::new();
 
         while let Some(cid) = open.pop() {
-            let Some(details) = self.pin_details(cid).await? else { continue };
+            let Some(details) = self.pin_details(cid).await? else {
+                continue;
+            };
             status = status.or(Some(details.status));
             // A leader that reports no holds is of a release without detached jobs.
             if details.entries.is_empty() {
@@ -80,7 +103,9 @@ impl Cluster {
 
             for hold in details.entries {
                 match Owner::parse(&hold.id.owner) {
-                    Owner::PartOf(above) if seen.len() < MAX_NODES_ABOVE && seen.insert(above) => open.push(above),
+                    Owner::PartOf(above) if seen.len() < MAX_NODES_ABOVE && seen.insert(above) => {
+                        open.push(above)
+                    }
                     Owner::PartOf(_) | Owner::Job(_) | Owner::Checkpoint { .. } => {}
                     _ => return Ok(status),
                 }
@@ -94,14 +119,21 @@ impl Cluster {
         let services = self.services().ok()?;
         let tasks = services.master.as_ref()?.tasks.clone();
         let status = tasks.raft.status();
-        status.is_leader.then_some(JobLeader { services, tasks, term: status.term })
+        status.is_leader.then_some(JobLeader {
+            services,
+            tasks,
+            term: status.term,
+        })
     }
 
     /// Waits until this node leads and has applied all earlier entries.
     pub(crate) async fn lead_jobs(&self) -> Option<JobLeader> {
         let mut roles = self.watch_role();
         loop {
-            roles.wait_for(|role| *role == Some(Role::Master)).await.ok()?;
+            roles
+                .wait_for(|role| *role == Some(Role::Master))
+                .await
+                .ok()?;
             let leads = self.raft().map(|raft| raft.watch_leads());
             if let Some(mut leads) = leads {
                 tokio::select! {
@@ -129,7 +161,12 @@ impl JobLeader {
     /// Returns at the end of the leadership.
     pub async fn ended(&self) {
         let mut leads = self.tasks.raft.watch_leads();
-        while self.leads() && !matches!(tokio::time::timeout(CHECK_TERM, leads.changed()).await, Ok(Err(_))) {}
+        while self.leads()
+            && !matches!(
+                tokio::time::timeout(CHECK_TERM, leads.changed()).await,
+                Ok(Err(_))
+            )
+        {}
     }
 
     /// The calls of members from now on.
@@ -154,7 +191,12 @@ impl JobLeader {
     }
 
     pub fn rows<T: Table>(&self) -> Result<BTreeMap<String, T::Row>, ClusterError> {
-        self.tasks.raft.state().rows(&T::path(""), "", usize::MAX).and_then(|rows| T::decode(&rows)).map_err(storage)
+        self.tasks
+            .raft
+            .state()
+            .rows(&T::path(""), "", usize::MAX)
+            .and_then(|rows| T::decode(&rows))
+            .map_err(storage)
     }
 
     /// How long ended jobs are kept; `None` is for good.
@@ -174,32 +216,52 @@ impl JobLeader {
 
     pub fn holds(&self, owner: &Owner) -> Result<Vec<Entry>, ClusterError> {
         let catalog = self.tasks.raft.state().catalog();
-        let ids = catalog.owned_by(&owner.to_string(), usize::MAX).map_err(storage)?;
-        ids.iter().filter_map(|id| catalog.get(id).map_err(storage).transpose()).collect()
+        let ids = catalog
+            .owned_by(&owner.to_string(), usize::MAX)
+            .map_err(storage)?;
+        ids.iter()
+            .filter_map(|id| catalog.get(id).map_err(storage).transpose())
+            .collect()
     }
 
     /// Unlike [`Cluster::release_pins`], this never reaches a later leader, which may need the holds.
     pub async fn release(&self, holds: Vec<Entry>) -> Result<(), ClusterError> {
         for holds in holds.chunks(HOLDS_PER_ENTRY) {
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
-            self.propose(Command::Catalog(Box::new(Change::Remove(ids)))).await?;
+            self.propose(Command::Catalog(Box::new(Change::Remove(ids))))
+                .await?;
         }
         Ok(())
     }
 
-    pub async fn set_expiry(&self, mut holds: Vec<Entry>, expires_ms: Option<u64>) -> Result<(), ClusterError> {
+    pub async fn set_expiry(
+        &self,
+        mut holds: Vec<Entry>,
+        expires_ms: Option<u64>,
+    ) -> Result<(), ClusterError> {
         holds.retain(|hold| hold.expires_ms != expires_ms);
 
         for holds in holds.chunks(HOLDS_PER_ENTRY) {
-            let entries = holds.iter().map(|hold| Entry { expires_ms, ..hold.clone() }).collect();
-            self.propose(Command::Catalog(Box::new(Change::Put { entries, pool: None }))).await?;
+            let entries = holds
+                .iter()
+                .map(|hold| Entry {
+                    expires_ms,
+                    ..hold.clone()
+                })
+                .collect();
+            self.propose(Command::Catalog(Box::new(Change::Put {
+                entries,
+                pool: None,
+            })))
+            .await?;
         }
         Ok(())
     }
 
     /// Fails while the cluster has no tables.
     pub async fn check_level(&self) -> Result<(), ClusterError> {
-        self.require_level(ROWS_LEVEL, "the cluster can keep jobs").await
+        self.require_level(ROWS_LEVEL, "the cluster can keep jobs")
+            .await
     }
 
     /// Waits a moment for a feature level; the error says `what` that allows.
@@ -207,7 +269,10 @@ impl JobLeader {
         let (raft, began) = (&self.tasks.raft, crate::base::time::now());
         while raft.state().level().map_err(storage)? < level {
             if began.elapsed() > LEVEL_LIMIT {
-                return Err(refused(Kind::Conflict, format!("{what} once all masters are upgraded")));
+                return Err(refused(
+                    Kind::Conflict,
+                    format!("{what} once all masters are upgraded"),
+                ));
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -216,28 +281,46 @@ impl JobLeader {
 
     pub async fn write(&self, writes: Vec<Write>) -> Result<(), ClusterError> {
         self.check_level().await?;
-        self.propose(Command::Write { writes, now_ms: self.tasks.link.clock.now_ms() }).await
+        self.propose(Command::Write {
+            writes,
+            now_ms: self.tasks.link.clock.now_ms(),
+        })
+        .await
     }
 
     /// Submits a task in the name of its author, whose quota and rights apply.
     pub async fn submit(&self, spec: &TaskSpec) -> Result<(), ClusterError> {
         spec.check_shape()?;
-        self.propose(Command::Submit { task: spec.id(), spec: spec.clone() }).await
+        self.propose(Command::Submit {
+            task: spec.id(),
+            spec: spec.clone(),
+        })
+        .await
     }
 
     async fn propose(&self, command: Command) -> Result<(), ClusterError> {
         if !self.leads() {
-            return Err(ClusterError::NoLeader { reason: "the leader has changed".into() });
+            return Err(ClusterError::NoLeader {
+                reason: "the leader has changed".into(),
+            });
         }
         let replies = Box::pin(self.tasks.propose(vec![Request::once(command)])).await;
-        match replies.map_err(|error| refused(error.kind(), error.to_string()))?.pop() {
+        match replies
+            .map_err(|error| refused(error.kind(), error.to_string()))?
+            .pop()
+        {
             Some(Reply::Refused { kind, message }) => Err(refused(kind, message)),
             _ => Ok(()),
         }
     }
 
     pub fn task(&self, task: &TaskId) -> Result<TaskRecord, ClusterError> {
-        self.tasks.raft.state().task(task).map_err(storage)?.ok_or(ClusterError::NoTask { task: *task })
+        self.tasks
+            .raft
+            .state()
+            .task(task)
+            .map_err(storage)?
+            .ok_or(ClusterError::NoTask { task: *task })
     }
 
     /// A task's record, as soon as it has changed after this log index.
@@ -259,7 +342,12 @@ impl JobLeader {
         for state in [TaskState::Pending, TaskState::Assigned] {
             let mut after = None;
             loop {
-                let page = self.tasks.raft.state().tasks_in(state, after, PAGE).map_err(storage)?;
+                let page = self
+                    .tasks
+                    .raft
+                    .state()
+                    .tasks_in(state, after, PAGE)
+                    .map_err(storage)?;
                 let Some(last) = page.last() else { break };
                 after = Some((last.accepted_index, last.id));
                 for mut task in page {

@@ -7,7 +7,9 @@ use tokio::sync::oneshot;
 use crate::base::{HasKind, Kind, Role};
 use crate::cluster::link::REQUEST_TIMEOUT;
 use crate::cluster::local::member_file;
-use crate::cluster::membership::manage::{check_copies_elsewhere, check_other_master, is_only_master, leave};
+use crate::cluster::membership::manage::{
+    check_copies_elsewhere, check_other_master, is_only_master, leave,
+};
 use crate::cluster::model::{ClusterId, refused, storage};
 use crate::cluster::{Cluster, ClusterError};
 use crate::store::{Repo, pins::OwnerKind};
@@ -48,7 +50,9 @@ impl Cluster {
         let services = self.services()?;
         let link = services.link.clone();
         if let (false, Some(node)) = (force, link.node) {
-            link.master.iter().try_for_each(|side| check_other_master(side, node))?;
+            link.master
+                .iter()
+                .try_for_each(|side| check_other_master(side, node))?;
             check_copies_elsewhere(&link, node).await?;
         }
         let ends_cluster = match &link.master {
@@ -59,18 +63,26 @@ impl Cluster {
         services.leaving.store(true, Ordering::Relaxed);
         let mut is_unconfirmed = false;
         if force && link.role == Role::Worker {
-            is_unconfirmed = !matches!(tokio::time::timeout(REQUEST_TIMEOUT, leave(&link)).await, Ok(Ok(())));
+            is_unconfirmed = !matches!(
+                tokio::time::timeout(REQUEST_TIMEOUT, leave(&link)).await,
+                Ok(Ok(()))
+            );
         } else if !ends_cluster && let Err(error) = leave(&link).await {
             services.leaving.store(false, Ordering::Relaxed);
             return Err(match error.kind() {
-                Kind::Offline if force => refused(Kind::Offline, format!("{error}; {MASTER_NEEDS_LEADER}")),
+                Kind::Offline if force => {
+                    refused(Kind::Offline, format!("{error}; {MASTER_NEEDS_LEADER}"))
+                }
                 _ => error,
             });
         }
 
         self.inner.has_left.store(true, Ordering::Relaxed);
         self.end(&link).await;
-        Ok(Departure { cluster: link.cluster, is_unconfirmed })
+        Ok(Departure {
+            cluster: link.cluster,
+            is_unconfirmed,
+        })
     }
 
     /// Ends the membership in the repo of a node without a network.
@@ -82,21 +94,34 @@ impl Cluster {
 
         pin_copies(repo).await?;
         member_file::remove(repo.dir())?;
-        Ok(Departure { cluster: file.cluster, is_unconfirmed: file.node.is_some() })
+        Ok(Departure {
+            cluster: file.cluster,
+            is_unconfirmed: file.node.is_some(),
+        })
     }
 
     /// Before a membership in `next` begins, whose leader would have the copies of any other cluster dropped. They are
     /// left when a certificate has expired, or the files of a membership were deleted by hand.
-    pub(in crate::cluster) async fn pin_foreign_copies(&self, next: Option<ClusterId>) -> Result<(), ClusterError> {
+    pub(in crate::cluster) async fn pin_foreign_copies(
+        &self,
+        next: Option<ClusterId>,
+    ) -> Result<(), ClusterError> {
         let repo = &self.inner.parts.repo;
-        let is_same_cluster = member_file::load(repo.dir())?.is_some_and(|file| Some(file.cluster) == next);
+        let is_same_cluster =
+            member_file::load(repo.dir())?.is_some_and(|file| Some(file.cluster) == next);
         if is_same_cluster
-            || repo.pins().holds_after(Some(OwnerKind::ClusterCopy), None, 1).map_err(storage)?.is_empty()
+            || repo
+                .pins()
+                .holds_after(Some(OwnerKind::ClusterCopy), None, 1)
+                .map_err(storage)?
+                .is_empty()
         {
             return Ok(());
         }
 
-        tracing::warn!("the copies from this node's earlier membership become its own pins, named 'cluster'");
+        tracing::warn!(
+            "the copies from this node's earlier membership become its own pins, named 'cluster'"
+        );
         pin_copies(repo).await
     }
 }

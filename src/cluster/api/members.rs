@@ -8,8 +8,9 @@ use crate::cluster::local::member_file::{self, NextRole};
 use crate::cluster::membership::{
     leechers::{self, answers, set_removed},
     manage::{
-        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, await_lost_vote, check_copies_elsewhere,
-        check_other_master, find, no_hand_over, no_switch, remove, transfer_leader,
+        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, await_lost_vote,
+        check_copies_elsewhere, check_other_master, find, no_hand_over, no_switch, remove,
+        transfer_leader,
     },
     meeting::address_of,
     readmission,
@@ -40,7 +41,9 @@ impl Cluster {
         let member = match (find(&link, side, member).await, id_text::decode(member)) {
             // The leader may have removed it already, in the way that lets it return.
             (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
-                return readmission::withdraw(&link, side.raft.state(), peer).await?.ok_or(unknown);
+                return readmission::withdraw(&link, side.raft.state(), peer)
+                    .await?
+                    .ok_or(unknown);
             }
             (found, _) => found?,
         };
@@ -56,7 +59,10 @@ impl Cluster {
             remove(&link, member.node).await?;
             await_lost_vote(side, member.node).await?;
         }
-        Ok(Member { state: MemberState::Removed, ..member })
+        Ok(Member {
+            state: MemberState::Removed,
+            ..member
+        })
     }
 
     /// Stops (`true`) or resumes assigning tasks to a member. A drained master also gives up its vote as soon as another
@@ -68,7 +74,11 @@ impl Cluster {
         let link = self.link()?;
         let member = find(&link, link.master("drain members")?, member).await?;
         let node = member.node;
-        let command = if draining { Command::Drain { node } } else { Command::Undrain { node } };
+        let command = if draining {
+            Command::Drain { node }
+        } else {
+            Command::Undrain { node }
+        };
         link.propose_one(command, LOG_LIMIT).await?;
         let state = match (member.state, draining) {
             (MemberState::Lost, _) => MemberState::Lost,
@@ -88,10 +98,15 @@ impl Cluster {
         let side = link.master("transfer the leadership")?;
         let to = match to {
             Some(name) => match find(&link, side, name).await? {
-                Member { node, role: Role::Master, .. } => Some(node),
+                Member {
+                    node,
+                    role: Role::Master,
+                    ..
+                } => Some(node),
                 Member { role, .. } => {
-                    let why =
-                        format!("{name} is a {role}, and only masters lead; 'ipfs-kit cluster set-role' makes it one");
+                    let why = format!(
+                        "{name} is a {role}, and only masters lead; 'ipfs-kit cluster set-role' makes it one"
+                    );
                     return Err(refused(Kind::Conflict, why));
                 }
             },
@@ -100,30 +115,46 @@ impl Cluster {
         let before = side.raft.status().leader;
         transfer_leader(&link, to).await?;
         let mut status = side.raft.watch();
-        let led =
-            status.wait_for(|s| s.leader_info.is_some() && to.map_or(s.leader != before, |to| s.leader == Some(to)));
-        let led = tokio::time::timeout(HAND_OVER_LIMIT, led).await.map_err(|_| no_hand_over("lead"))?;
-        let leader = led.map_err(|_| ClusterError::Stopped)?.leader_info.as_ref().map(|info| info.peer);
+        let led = status.wait_for(|s| {
+            s.leader_info.is_some() && to.map_or(s.leader != before, |to| s.leader == Some(to))
+        });
+        let led = tokio::time::timeout(HAND_OVER_LIMIT, led)
+            .await
+            .map_err(|_| no_hand_over("lead"))?;
+        let leader = led
+            .map_err(|_| ClusterError::Stopped)?
+            .leader_info
+            .as_ref()
+            .map(|info| info.peer);
         leader.ok_or(ClusterError::Stopped)
     }
 
     /// Returns this node's tasks to the leader and passes the leadership on, before the node stops; otherwise the others
     /// would wait for its leases and heartbeats. It takes no task afterwards.
     pub async fn hand_over(&self) {
-        let Ok(services) = self.services() else { return };
+        let Ok(services) = self.services() else {
+            return;
+        };
         let link = services.link.clone();
         services.worker.stopping.cancel();
         if link.role != Role::Leecher
-            && tokio::time::timeout(RETURN_LIMIT, services.worker.tasks_returned.cancelled()).await.is_err()
+            && tokio::time::timeout(RETURN_LIMIT, services.worker.tasks_returned.cancelled())
+                .await
+                .is_err()
         {
-            tracing::debug!("this node's tasks were not returned in time; they wait for their leases");
+            tracing::debug!(
+                "this node's tasks were not returned in time; they wait for their leases"
+            );
         }
         let Some(side) = &link.master else { return };
         let status = side.raft.status();
         if !status.is_leader || status.voters.len() < 2 {
             return;
         }
-        if !matches!(tokio::time::timeout(SETTLE_LIMIT, side.raft.settled()).await, Ok(Ok(()))) {
+        if !matches!(
+            tokio::time::timeout(SETTLE_LIMIT, side.raft.settled()).await,
+            Ok(Ok(()))
+        ) {
             tracing::warn!(
                 "a change of the voting masters is not complete; the others may need this one to elect a leader"
             );
@@ -147,10 +178,16 @@ impl Cluster {
         let member = match (find(&link, side, member).await, id_text::decode(member)) {
             (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
                 if !leechers::answers(&link, peer).await {
-                    return Err(refused(Kind::NotFound, format!("{unknown}, and no leecher of that name answers")));
+                    return Err(refused(
+                        Kind::NotFound,
+                        format!("{unknown}, and no leecher of that name answers"),
+                    ));
                 }
                 if role == Role::Leecher {
-                    return Err(refused(Kind::Conflict, format!("{peer} is a leecher already")));
+                    return Err(refused(
+                        Kind::Conflict,
+                        format!("{peer} is a leecher already"),
+                    ));
                 }
                 let token = self.token_create(role, SWITCH_TOKEN).await?;
                 return ask_to_switch(&link, peer, role, token, None).await;
@@ -166,18 +203,35 @@ impl Cluster {
         }
         let token = self.token_create(role, SWITCH_TOKEN).await?;
         if member.peer == link.peer {
-            link.switch_role(NextRole { role, token, removed: false }).await?;
+            link.switch_role(NextRole {
+                role,
+                token,
+                removed: false,
+            })
+            .await?;
             // The new membership begins when nothing holds the old one any more.
             drop(link);
             let mut roles = self.watch_role();
-            let switched = tokio::time::timeout(SWITCH_LIMIT, roles.wait_for(|now| *now == Some(role))).await;
-            switched.map_err(|_| no_switch(member.peer, role))?.map_err(|_| ClusterError::Stopped)?;
+            let switched =
+                tokio::time::timeout(SWITCH_LIMIT, roles.wait_for(|now| *now == Some(role))).await;
+            switched
+                .map_err(|_| no_switch(member.peer, role))?
+                .map_err(|_| ClusterError::Stopped)?;
             let node = self.membership().and_then(|now| now.certificate.node);
-            return Ok(Member { role, node: node.unwrap_or(member.node), state: MemberState::Alive, ..member });
+            return Ok(Member {
+                role,
+                node: node.unwrap_or(member.node),
+                state: MemberState::Alive,
+                ..member
+            });
         }
         let peer = member.peer;
         // Leechers are not in the log.
-        let unlisted = (role == Role::Leecher).then_some(Member { role, state: MemberState::Alive, ..member });
+        let unlisted = (role == Role::Leecher).then_some(Member {
+            role,
+            state: MemberState::Alive,
+            ..member
+        });
         ask_to_switch(&link, peer, role, token, unlisted).await
     }
 
@@ -186,7 +240,9 @@ impl Cluster {
         let (repo, own) = (&self.inner.parts.repo, self.inner.parts.net.local_peer());
         // A master may be connected at another address than the saved ones.
         let others = masters.into_iter().filter(|master| master.peer != own);
-        let addrs: Vec<_> = others.flat_map(|m| m.addrs.into_iter().chain([address_of(m.peer)])).collect();
+        let addrs: Vec<_> = others
+            .flat_map(|m| m.addrs.into_iter().chain([address_of(m.peer)]))
+            .collect();
         loop {
             match self.join(addrs.clone(), &next.token, next.role).await {
                 Ok(()) => return tracing::info!(role = %next.role, "this node has joined again"),
@@ -215,14 +271,20 @@ impl Cluster {
         let link = self.link()?;
         link.master("remove members")?;
         if link.is_member(&peer) {
-            return Err(ClusterError::Refused { kind: Kind::Conflict, message: format!("{peer} is no leecher") });
+            return Err(ClusterError::Refused {
+                kind: Kind::Conflict,
+                message: format!("{peer} is no leecher"),
+            });
         }
         if !force && !answers(&link, peer).await {
             let message = format!(
                 "no master or worker is called {peer} ('ipfs-kit cluster peers' lists them), and no leecher of that name \
                  answers; if it is one, add --force"
             );
-            return Err(ClusterError::Refused { kind: Kind::NotFound, message });
+            return Err(ClusterError::Refused {
+                kind: Kind::NotFound,
+                message,
+            });
         }
         set_removed(&link, &peer, true).await
     }

@@ -44,18 +44,25 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let root = entry.cid;
         let source = Some(self.link()?.peer);
-        self.change_catalog(Change::Spread { root, parts, source, hold: Some(Box::new((entry, pool))) }).await
+        self.change_catalog(Change::Spread {
+            root,
+            parts,
+            source,
+            hold: Some(Box::new((entry, pool))),
+        })
+        .await
     }
 
     /// Where a root and its parts are. This node learns the addresses of those members.
     pub(crate) async fn locate(&self, cid: Cid) -> Result<Location, ClusterError> {
         let link = self.link()?;
-        let (location, addresses) = match ask(&link, PartsRequest::Locate(cid), LOCATE_TIMEOUT).await {
-            Ok(PartsResponse::Locate(location, addresses)) => (location, addresses),
-            Ok(_) => return Err(unexpected(link.peer)),
-            Err(ClusterError::Outdated { .. }) => return Ok(Location::default()),
-            Err(error) => return Err(error),
-        };
+        let (location, addresses) =
+            match ask(&link, PartsRequest::Locate(cid), LOCATE_TIMEOUT).await {
+                Ok(PartsResponse::Locate(location, addresses)) => (location, addresses),
+                Ok(_) => return Err(unexpected(link.peer)),
+                Err(ClusterError::Outdated { .. }) => return Ok(Location::default()),
+                Err(error) => return Err(error),
+            };
 
         for (peer, addresses) in addresses {
             if peer != link.peer && !link.net.peers().is_connected(&peer) {
@@ -68,7 +75,13 @@ impl Cluster {
     /// `None` if the root is not spread.
     pub(crate) async fn spread_size(&self, root: Cid) -> Result<Option<SpreadSize>, ClusterError> {
         let link = self.link()?;
-        match ask(&link, PartsRequest::Size(root), Duration::from_millis(WAIT_MS.into())).await {
+        match ask(
+            &link,
+            PartsRequest::Size(root),
+            Duration::from_millis(WAIT_MS.into()),
+        )
+        .await
+        {
             Ok(PartsResponse::Size(size)) => Ok(size),
             Ok(_) => Err(unexpected(link.peer)),
             Err(ClusterError::Outdated { .. }) => Ok(None),

@@ -31,7 +31,12 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
     pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
-        self.giving(&cids, pool, Box::pin(self.change_pins(cids.clone(), true, pool))).await
+        self.giving(
+            &cids,
+            pool,
+            Box::pin(self.change_pins(cids.clone(), true, pool)),
+        )
+        .await
     }
 
     /// Removes pins from the cluster; unknown ones are no error. Members drop their copies.
@@ -46,9 +51,21 @@ impl Cluster {
         let link = self.link()?;
         for part in cids.chunks(MAX_PIN_CHANGES) {
             // An id costs two rows, and a master calls no other master that could keep an addition for later.
-            let id = if add && link.master.is_some() { server::NO_ID } else { random::bytes() };
-            let request = RpcRequest::ChangePins { cids: part.to_vec(), add, pool, id };
-            if !matches!(link.call_any_master(request, REQUEST_TIMEOUT).await?, RpcResponse::Done) {
+            let id = if add && link.master.is_some() {
+                server::NO_ID
+            } else {
+                random::bytes()
+            };
+            let request = RpcRequest::ChangePins {
+                cids: part.to_vec(),
+                add,
+                pool,
+                id,
+            };
+            if !matches!(
+                link.call_any_master(request, REQUEST_TIMEOUT).await?,
+                RpcResponse::Done
+            ) {
                 return Err(unexpected(link.peer));
             }
         }
@@ -64,7 +81,15 @@ impl Cluster {
         payload!(
             link,
             Pins,
-            link.call_any_master(RpcRequest::Pins { group: None, since: 0, after }, REQUEST_TIMEOUT).await?
+            link.call_any_master(
+                RpcRequest::Pins {
+                    group: None,
+                    since: 0,
+                    after
+                },
+                REQUEST_TIMEOUT
+            )
+            .await?
         )
     }
 
@@ -77,8 +102,18 @@ impl Cluster {
         state: PinState,
         after: Option<PinId>,
     ) -> Result<(Vec<Cid>, Option<PinId>), ClusterError> {
-        let (link, request) = (self.link()?, CopiesRequest::List { state, leaving: None, after });
-        match link.wait_for_leader(RpcRequest::Copies(request), REQUEST_TIMEOUT).await? {
+        let (link, request) = (
+            self.link()?,
+            CopiesRequest::List {
+                state,
+                leaving: None,
+                after,
+            },
+        );
+        match link
+            .wait_for_leader(RpcRequest::Copies(request), REQUEST_TIMEOUT)
+            .await?
+        {
             RpcResponse::Copies(CopiesResponse::List { pins, next }) => {
                 Ok((pins.into_iter().map(|(cid, _)| cid).collect(), next))
             }
@@ -93,15 +128,32 @@ impl Cluster {
             None => link.node?,
             Some(name) => {
                 let members = self.raft()?.state().members().ok()?;
-                members.iter().find(|m| m.peer.to_string() == name || m.node.to_string() == name)?.node
+                members
+                    .iter()
+                    .find(|m| m.peer.to_string() == name || m.node.to_string() == name)?
+                    .node
             }
         };
-        let request = CopiesRequest::List { state: PinState::UnderReplicated, leaving: Some(node), after: None };
-        let response = link.call_leader(RpcRequest::Copies(request), WARNING_LIMIT).await.ok()?;
-        let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else { return None };
-        let (some, without) =
-            (if next.is_some() { "at least " } else { "" }, pins.iter().filter(|(_, copies)| *copies == 0));
-        let counts = crate::cluster::model::alerts::lacking_copies(pins.len() as u64, without.count() as u64)?;
+        let request = CopiesRequest::List {
+            state: PinState::UnderReplicated,
+            leaving: Some(node),
+            after: None,
+        };
+        let response = link
+            .call_leader(RpcRequest::Copies(request), WARNING_LIMIT)
+            .await
+            .ok()?;
+        let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else {
+            return None;
+        };
+        let (some, without) = (
+            if next.is_some() { "at least " } else { "" },
+            pins.iter().filter(|(_, copies)| *copies == 0),
+        );
+        let counts = crate::cluster::model::alerts::lacking_copies(
+            pins.len() as u64,
+            without.count() as u64,
+        )?;
         Some(format!(
             "without this member {some}{counts}; keep its repo until 'ipfs-kit cluster pin ls --state under-replicated' lists none"
         ))
@@ -113,7 +165,10 @@ impl Cluster {
     /// [`ClusterError::NoLeader`].
     pub async fn pin_status(&self, cid: Cid) -> Result<Option<PinStatus>, ClusterError> {
         let link = self.link()?;
-        match link.wait_for_leader(RpcRequest::PinStatus(cid), REQUEST_TIMEOUT).await? {
+        match link
+            .wait_for_leader(RpcRequest::PinStatus(cid), REQUEST_TIMEOUT)
+            .await?
+        {
             RpcResponse::PinStatus(status) => Ok(status.map(|status| *status)),
             _ => Err(unexpected(link.peer)),
         }
@@ -125,7 +180,10 @@ impl Cluster {
     /// [`ClusterError::NoLeader`].
     pub async fn retry_pins(&self) -> Result<(), ClusterError> {
         let link = self.link()?;
-        match link.wait_for_leader(RpcRequest::RetryPins, REQUEST_TIMEOUT).await? {
+        match link
+            .wait_for_leader(RpcRequest::RetryPins, REQUEST_TIMEOUT)
+            .await?
+        {
             RpcResponse::Done => Ok(()),
             _ => Err(unexpected(link.peer)),
         }

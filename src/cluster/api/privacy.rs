@@ -18,7 +18,14 @@ impl Cluster {
         if member_file::load(dir)?.is_some() {
             return Ok(());
         }
-        privacy_marks::save(dir, if is_private { Privacy::Private } else { Privacy::Open })
+        privacy_marks::save(
+            dir,
+            if is_private {
+                Privacy::Private
+            } else {
+                Privacy::Open
+            },
+        )
     }
 
     pub(crate) fn privacy(&self) -> Privacy {
@@ -32,7 +39,10 @@ impl Cluster {
     }
 
     /// Opens the topics of a node that is not private, unless it joins its former cluster again.
-    pub(in crate::cluster) fn reset_topics(&self, next: Option<ClusterId>) -> Result<(), ClusterError> {
+    pub(in crate::cluster) fn reset_topics(
+        &self,
+        next: Option<ClusterId>,
+    ) -> Result<(), ClusterError> {
         let Dependencies { net, repo, .. } = &self.inner.parts;
         let former = member_file::load(repo.dir())?.map(|file| file.cluster);
         if self.privacy() != Privacy::Topics || (next.is_some() && next == former) {
@@ -43,16 +53,21 @@ impl Cluster {
 
     /// What keeps this member's content from staying private.
     pub(crate) fn privacy_warnings(&self) -> Vec<String> {
-        self.services().map(|services| services.roster.warnings()).unwrap_or_default()
+        self.services()
+            .map(|services| services.roster.warnings())
+            .unwrap_or_default()
     }
 
     /// Whether this member admits only its masters, because no leader has named the others yet.
     pub(crate) fn awaits_roster(&self) -> bool {
-        self.services().is_ok_and(|services| services.roster.is_waiting())
+        self.services()
+            .is_ok_and(|services| services.roster.is_waiting())
     }
 
     /// The connected members whose release serves every peer.
     pub(crate) fn outdated_members(&self) -> Vec<PeerId> {
-        self.services().map(|services| services.roster.outdated_members()).unwrap_or_default()
+        self.services()
+            .map(|services| services.roster.outdated_members())
+            .unwrap_or_default()
     }
 }

@@ -13,12 +13,20 @@ impl Cluster {
             return Box::pin(link.catch_up(status_limit(&link))).await;
         }
         // The leader answers it after a read barrier. Unlike the status, it does not grow with the members.
-        Box::pin(link.call_leader(RpcRequest::Settings, status_limit(&link))).await.map(drop)
+        Box::pin(link.call_leader(RpcRequest::Settings, status_limit(&link)))
+            .await
+            .map(drop)
     }
 
     /// On a master, adds the present values of Raft and of the replicated state to `registry`.
     pub(crate) fn sample(&self, registry: &mut Registry) {
-        let Some(master) = self.services().ok().and_then(|services| services.master.clone()) else { return };
+        let Some(master) = self
+            .services()
+            .ok()
+            .and_then(|services| services.master.clone())
+        else {
+            return;
+        };
         if let Err(error) = master.sample(registry.sub_registry_with_prefix("cluster")) {
             tracing::warn!(%error, "the metrics lack the cluster's state");
         }

@@ -88,14 +88,18 @@ impl Cluster {
         role: Role,
     ) -> Result<(), ClusterError> {
         let refusal = match self.join(addrs, token, role).await {
-            Err(error) if !matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => error,
+            Err(error) if !matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => {
+                error
+            }
             joined => return joined,
         };
 
         // A running join saves the file before its membership begins.
         let _guard = self.inner.beginning.lock().await;
-        let file = member_file::load(self.inner.parts.repo.dir())?.filter(|file| file.cluster == token.cluster);
-        let is_returning = file.is_some_and(|file| file.next.is_some() || self.membership().is_some());
+        let file = member_file::load(self.inner.parts.repo.dir())?
+            .filter(|file| file.cluster == token.cluster);
+        let is_returning =
+            file.is_some_and(|file| file.next.is_some() || self.membership().is_some());
         if is_returning { Ok(()) } else { Err(refusal) }
     }
 
@@ -110,7 +114,10 @@ impl Cluster {
             tokio::time::sleep(pause).await;
             pause = RETRY_INTERVAL.min(2 * pause);
             let Ok(link) = self.link() else { continue };
-            if link.leader().is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader)) {
+            if link
+                .leader()
+                .is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader))
+            {
                 *lock(&link.foreign_master) = None;
                 continue;
             }

@@ -29,7 +29,9 @@ impl Cluster {
             _ => None,
         };
 
-        let RolloutResponse::Settle(settling) = ask(&link, RolloutRequest::Settle { after }).await? else {
+        let RolloutResponse::Settle(settling) =
+            ask(&link, RolloutRequest::Settle { after }).await?
+        else {
             return Err(unexpected(link.peer));
         };
         if settling == Settling::Done {
@@ -46,13 +48,19 @@ impl Cluster {
     ) -> Result<Vec<String>, ClusterError> {
         let link = self.link()?;
         if !(1..=MAX_STOPPED).contains(&names.len()) {
-            return Err(refused(Kind::Invalid, format!("name between 1 and {MAX_STOPPED} members")));
+            return Err(refused(
+                Kind::Invalid,
+                format!("name between 1 and {MAX_STOPPED} members"),
+            ));
         }
 
         let listed = self.status().await?.members;
         let mut members: Vec<PeerId> = Vec::new();
         for name in names {
-            match listed.iter().find(|member| member.node.to_string() == *name) {
+            match listed
+                .iter()
+                .find(|member| member.node.to_string() == *name)
+            {
                 Some(member) => members.push(member.peer),
                 None => members.push(self.resolve_member(name).await?),
             }

@@ -3,8 +3,8 @@
 use crate::base::Kind;
 use crate::cluster::model::refused;
 use crate::cluster::settings::{
-    ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, privacy::Policy, set,
-    unknown_proposal,
+    ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, privacy::Policy,
+    set, unknown_proposal,
 };
 use crate::cluster::state::settings::{Document, Proposal, VoteResult};
 use crate::cluster::{Cluster, ClusterError};
@@ -16,10 +16,27 @@ impl Cluster {
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.
     pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
         let document = fetch(&*self.link()?).await?;
-        let of_members = self.data().member_keys().iter().filter(|key| document.values.contains_key(key.name));
-        let settings = own_keys().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
-        let Document { revision, changes, proposals, .. } = document;
-        Ok(ClusterSettings { revision, settings, changes, proposals })
+        let of_members = self
+            .data()
+            .member_keys()
+            .iter()
+            .filter(|key| document.values.contains_key(key.name));
+        let settings = own_keys()
+            .chain(of_members)
+            .map(|key| ClusterSetting::of(key, &document))
+            .collect();
+        let Document {
+            revision,
+            changes,
+            proposals,
+            ..
+        } = document;
+        Ok(ClusterSettings {
+            revision,
+            settings,
+            changes,
+            proposals,
+        })
     }
 
     /// The settings of the cluster.
@@ -36,11 +53,21 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value that is not allowed, and a
     /// guarded setting while there are several masters.
-    pub async fn set_setting(&self, name: &str, value: &str) -> Result<ClusterSetting, ClusterError> {
+    pub async fn set_setting(
+        &self,
+        name: &str,
+        value: &str,
+    ) -> Result<ClusterSetting, ClusterError> {
         let key = key(self.data(), name)?;
         let number = number(key, value)?;
         change(&*self.link()?, |document, masters, author| {
-            set(self.data(), document, [(name.to_owned(), number)].into(), masters, author)?;
+            set(
+                self.data(),
+                document,
+                [(name.to_owned(), number)].into(),
+                masters,
+                author,
+            )?;
             Ok(ClusterSetting::of(key, document))
         })
         .await
@@ -77,7 +104,11 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many proposals.
-    pub async fn propose_setting(&self, name: &str, value: &str) -> Result<(Proposal, VoteResult), ClusterError> {
+    pub async fn propose_setting(
+        &self,
+        name: &str,
+        value: &str,
+    ) -> Result<(Proposal, VoteResult), ClusterError> {
         let key = key(self.data(), name)?;
         let number = number(key, value)?;
         change(&*self.link()?, |document, masters, author| {
@@ -85,9 +116,16 @@ impl Cluster {
             let mut accepted = document.clone();
             accepted.set([(name.to_owned(), number)].into(), author);
             check(&accepted)?;
-            let many = || refused(Kind::Busy, "too many proposals are open; vote on them first");
+            let many = || {
+                refused(
+                    Kind::Busy,
+                    "too many proposals are open; vote on them first",
+                )
+            };
             let id = document.propose(name, number, author).ok_or_else(many)?;
-            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
+            document
+                .settle(id, masters, author)
+                .ok_or_else(|| unknown_proposal(id))
         })
         .await
     }
@@ -96,11 +134,23 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] when there is no such proposal.
-    pub async fn vote_on_setting(&self, id: u64, agree: bool) -> Result<(Proposal, VoteResult), ClusterError> {
+    pub async fn vote_on_setting(
+        &self,
+        id: u64,
+        agree: bool,
+    ) -> Result<(Proposal, VoteResult), ClusterError> {
         change(&*self.link()?, |document, masters, author| {
-            let proposal = document.proposals.iter_mut().find(|proposal| proposal.id == id);
-            proposal.ok_or_else(|| unknown_proposal(id))?.votes.insert(author.node, agree);
-            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
+            let proposal = document
+                .proposals
+                .iter_mut()
+                .find(|proposal| proposal.id == id);
+            proposal
+                .ok_or_else(|| unknown_proposal(id))?
+                .votes
+                .insert(author.node, agree);
+            document
+                .settle(id, masters, author)
+                .ok_or_else(|| unknown_proposal(id))
         })
         .await
     }

@@ -11,16 +11,24 @@ use crate::cluster::{Cluster, ClusterError};
 
 impl Cluster {
     /// Tells the leader that this member's gateway shows the links of `parent`.
-    pub(crate) async fn report_shown(&self, parent: Cid, links: &[Cid]) -> Result<(), ClusterError> {
+    pub(crate) async fn report_shown(
+        &self,
+        parent: Cid,
+        links: &[Cid],
+    ) -> Result<(), ClusterError> {
         for part in links.chunks(LINKS_PER_REPORT) {
-            self.ask_holds(HoldsRequest::Shown(parent, part.to_vec()), REQUEST_TIMEOUT).await?;
+            self.ask_holds(HoldsRequest::Shown(parent, part.to_vec()), REQUEST_TIMEOUT)
+                .await?;
         }
         Ok(())
     }
 
     /// The blocks that are reported to lead to `cid`, from its parent on; unverified.
     pub(crate) async fn shown_above(&self, cid: Cid) -> Result<Vec<Cid>, ClusterError> {
-        match self.ask_holds(HoldsRequest::ShownAbove(cid), REQUEST_TIMEOUT).await {
+        match self
+            .ask_holds(HoldsRequest::ShownAbove(cid), REQUEST_TIMEOUT)
+            .await
+        {
             Ok(HoldsResponse::ShownAbove(ancestors)) => Ok(ancestors),
             Ok(_) => Err(unexpected(self.link()?.peer)),
             Err(ClusterError::Outdated { .. }) => Ok(Vec::new()),

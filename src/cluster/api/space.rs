@@ -52,7 +52,8 @@ impl Cluster {
         // Before measuring, which fetches the roots. Held as an upload, a copy that does not fit would fill the disk.
         let mut stored = Vec::new();
         for root in roots {
-            let is_stored = root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)?;
+            let is_stored =
+                root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)?;
             if is_stored && !self.data().is_leftover(*root).await? {
                 stored.push(*root);
             }
@@ -64,7 +65,12 @@ impl Cluster {
             return proposal.await;
         }
 
-        let uploads = link.repo.pins().hold_uploads(&stored).await.map_err(storage)?;
+        let uploads = link
+            .repo
+            .pins()
+            .hold_uploads(&stored)
+            .await
+            .map_err(storage)?;
         proposal.await?;
 
         if let Err(error) = link.repo.pins().confirm_uploads(&uploads).await {
@@ -76,14 +82,17 @@ impl Cluster {
     /// Refuses a root that is known to be larger than every member, and too large to be spread over them.
     async fn check_sizes(&self, roots: &[Cid], pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
-        let Some(own) = link.repo.blocks().capacity() else { return Ok(()) };
+        let Some(own) = link.repo.blocks().capacity() else {
+            return Ok(());
+        };
         if roots.len() > MAX_MEASURED_ROOTS {
             return Ok(());
         }
 
         let paused_until = &self.inner.measures_paused_until;
         for root in roots {
-            if root.codec() == Codec::Raw.code() || boot_ms() < paused_until.load(Ordering::Relaxed) {
+            if root.codec() == Codec::Raw.code() || boot_ms() < paused_until.load(Ordering::Relaxed)
+            {
                 continue;
             }
             let Ok(declared) = timeout(ROOT_TIMEOUT, self.data().declared_size(*root)).await else {
@@ -92,8 +101,11 @@ impl Cluster {
             };
 
             if let Some(declared) = declared.filter(|declared| *declared > own)
-                && let Ok(Some(refusal)) =
-                    timeout(MEASURE_TIMEOUT, Box::pin(self.too_large(*root, declared, pool))).await
+                && let Ok(Some(refusal)) = timeout(
+                    MEASURE_TIMEOUT,
+                    Box::pin(self.too_large(*root, declared, pool)),
+                )
+                .await
             {
                 return Err(refusal);
             }
@@ -104,20 +116,25 @@ impl Cluster {
     /// `None` also if a member does not tell its capacity.
     async fn too_large(&self, root: Cid, declared: u64, pool: Pool) -> Option<ClusterError> {
         let limits = self.part_limits(pool).await.ok()?;
-        let room = limits.filter(|limits| declared > limits.whole_pin()).map_or(0, |limits| limits.room);
+        let room = limits
+            .filter(|limits| declared > limits.whole_pin())
+            .map_or(0, |limits| limits.room);
         if declared <= room {
             return None;
         }
 
         let link = &*self.link().ok()?;
         let members = self.status().await.ok()?.members;
-        let calls = stream::iter(members).map(|member| call(link, member.peer, SpaceRequest::Capacity, CALL_TIMEOUT));
+        let calls = stream::iter(members)
+            .map(|member| call(link, member.peer, SpaceRequest::Capacity, CALL_TIMEOUT));
 
         let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
         let mut largest = link.repo.blocks().capacity()?.max(room);
         while let Some(answer) = answers.next().await {
             match answer {
-                Ok(SpaceResponse::Limit(Some(capacity))) if capacity < declared => largest = largest.max(capacity),
+                Ok(SpaceResponse::Limit(Some(capacity))) if capacity < declared => {
+                    largest = largest.max(capacity)
+                }
                 _ => return None,
             }
         }
@@ -135,7 +152,10 @@ impl Cluster {
     /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are unpinned.
     pub(crate) async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
         if self.adopt_absence().await? {
-            return Ok(Verdicts { each: vec![Verdict::Unpinned; roots.len()], ..Verdicts::default() });
+            return Ok(Verdicts {
+                each: vec![Verdict::Unpinned; roots.len()],
+                ..Verdicts::default()
+            });
         }
         space::verdicts(&*self.link()?, roots).await
     }
@@ -149,7 +169,11 @@ impl Cluster {
 
         if self.adopt_absence().await? {
             let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
-            return pins.release_uploads(uploads).await.map(|()| false).map_err(storage);
+            return pins
+                .release_uploads(uploads)
+                .await
+                .map(|()| false)
+                .map_err(storage);
         }
         space::settle_uploads(&*self.link()?).await
     }
@@ -160,19 +184,24 @@ impl Cluster {
         if self.link().is_ok() || Cluster::role_on_disk(repo.dir())?.is_some() {
             return Ok(false);
         }
-        repo.pins().adopt_history(None, false).await.map_err(storage)?;
+        repo.pins()
+            .adopt_history(None, false)
+            .await
+            .map_err(storage)?;
         Ok(true)
     }
 
     /// Collects garbage on all masters and workers; on masters only.
-    pub(crate) async fn collect_garbage(&self) -> Result<Vec<(PeerId, Result<Collected, ClusterError>)>, ClusterError> {
+    pub(crate) async fn collect_garbage(
+        &self,
+    ) -> Result<Vec<(PeerId, Result<Collected, ClusterError>)>, ClusterError> {
         let link = &*self.link()?;
         link.master("collect garbage on all members")?;
         link.catch_up(CALL_TIMEOUT).await?;
 
         let members = self.status().await?.members;
-        let calls =
-            stream::iter(members).map(|member| async move { (member.peer, collect_on(link, member.peer).await) });
+        let calls = stream::iter(members)
+            .map(|member| async move { (member.peer, collect_on(link, member.peer).await) });
         Ok(calls.buffered(CONCURRENT_CALLS).collect().await)
     }
 }
@@ -180,9 +209,18 @@ impl Cluster {
 /// The roots that a change gives to the cluster. Jobs and pin requests give none: their authors, who may be leechers and
 /// tenants, must not make reclaimable what users have stored on this member.
 pub(super) fn given_roots(change: &Change) -> Vec<Cid> {
-    let is_given = |entry: &&Entry| !matches!(Owner::parse(&entry.id.owner), Owner::Job(_) | Owner::Checkpoint { .. });
+    let is_given = |entry: &&Entry| {
+        !matches!(
+            Owner::parse(&entry.id.owner),
+            Owner::Job(_) | Owner::Checkpoint { .. }
+        )
+    };
     match change {
-        Change::Put { entries, .. } => entries.iter().filter(is_given).map(|entry| entry.cid).collect(),
+        Change::Put { entries, .. } => entries
+            .iter()
+            .filter(is_given)
+            .map(|entry| entry.cid)
+            .collect(),
         Change::Update { to, .. } => vec![*to],
         _ => Vec::new(),
     }
@@ -215,9 +253,15 @@ async fn call(
     limit: Duration,
 ) -> Result<SpaceResponse, ClusterError> {
     let response: RpcResponse = match request {
-        _ if peer != link.peer => link.call_member(peer, RpcRequest::Space(request), limit).await?,
+        _ if peer != link.peer => {
+            link.call_member(peer, RpcRequest::Space(request), limit)
+                .await?
+        }
         SpaceRequest::Capacity => return Ok(SpaceResponse::Limit(link.repo.blocks().capacity())),
-        _ => link.call_any_master(RpcRequest::Space(request), limit).await?,
+        _ => {
+            link.call_any_master(RpcRequest::Space(request), limit)
+                .await?
+        }
     };
     payload!(link, Space, response)
 }

@@ -26,7 +26,9 @@ use crate::cluster::tasks::{
 use crate::cluster::{Cluster, ClusterError, Submitted};
 
 pub(super) fn wait_ms(wait: Duration) -> u32 {
-    u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).min(MAX_WAIT_MS)
+    u32::try_from(wait.as_millis())
+        .unwrap_or(u32::MAX)
+        .min(MAX_WAIT_MS)
 }
 
 /// The minimum time from a task's submission to its deadline.
@@ -47,7 +49,8 @@ impl Cluster {
         via: Via,
         timeout: Duration,
     ) -> Result<Submitted, ClusterError> {
-        self.submit_with_priority(0, kind, input, params, via, timeout).await
+        self.submit_with_priority(0, kind, input, params, via, timeout)
+            .await
     }
 
     /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the queue.
@@ -63,7 +66,9 @@ impl Cluster {
         via: Via,
         timeout: Duration,
     ) -> Result<Submitted, ClusterError> {
-        let signed = self.sign_task(priority, kind, input, params, timeout).await?;
+        let signed = self
+            .sign_task(priority, kind, input, params, timeout)
+            .await?;
         match via {
             Via::Direct => submit::send(&self.services()?.submitter, signed, timeout).await,
             Via::Gossip => self.submit_signed(signed, via, timeout).await,
@@ -83,7 +88,8 @@ impl Cluster {
         match via {
             Via::Direct => submit::direct(&self.services()?.submitter, signed, timeout).await,
             Via::Gossip => {
-                let submitted = submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
+                let submitted =
+                    submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
                 let mut published = lock(&self.inner.published);
                 published.insert(submitted.id, Publication::Signed(Arc::new(signed)));
                 Ok(submitted)
@@ -95,9 +101,14 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master knows the task.
-    pub async fn wait_outcome(&self, task: TaskId, timeout: Duration) -> Result<Receipt, ClusterError> {
+    pub async fn wait_outcome(
+        &self,
+        task: TaskId,
+        timeout: Duration,
+    ) -> Result<Receipt, ClusterError> {
         let published = lock(&self.inner.published).specs.get(&task).cloned();
-        let outcome = submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
+        let outcome =
+            submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
         if outcome.is_ok() {
             let mut published = lock(&self.inner.published);
             published.specs.remove(&task);
@@ -139,18 +150,42 @@ impl Cluster {
     ) -> Result<TaskRecord, ClusterError> {
         let link = self.link()?;
         link.clock.settled().await;
-        let spec = submit::spec(&link, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
+        let spec = submit::spec(
+            &link,
+            priority,
+            kind,
+            input,
+            params,
+            timeout.max(MIN_TASK_LIFETIME),
+        );
         let spec = Arc::new(spec.transient(link.log_ms()));
         spec.check_shape()?;
 
         let author = &self.services()?.submitter;
-        let call = Call { task: spec.id(), spec, wait_ms: Some(wait_ms(wait)) };
-        batch_calls::enqueue(author, vec![call]).remove(0).record(author, timeout).await
+        let call = Call {
+            task: spec.id(),
+            spec,
+            wait_ms: Some(wait_ms(wait)),
+        };
+        batch_calls::enqueue(author, vec![call])
+            .remove(0)
+            .record(author, timeout)
+            .await
     }
 
     /// The handlers that would run an author's tasks of a kind now: one for each version, that with most slots first.
-    pub(crate) async fn handlers(&self, kind: &str, author: PeerId) -> Result<Vec<HandlerInfo>, ClusterError> {
-        let (link, request) = (self.link()?, WorkerRequest::Handlers { kind: kind.into(), author });
+    pub(crate) async fn handlers(
+        &self,
+        kind: &str,
+        author: PeerId,
+    ) -> Result<Vec<HandlerInfo>, ClusterError> {
+        let (link, request) = (
+            self.link()?,
+            WorkerRequest::Handlers {
+                kind: kind.into(),
+                author,
+            },
+        );
         match Box::pin(link.wait_for_leader(RpcRequest::Worker(request), REQUEST_TIMEOUT)).await? {
             RpcResponse::Worker(WorkerResponse::Handlers(handlers)) => Ok(handlers),
             _ => Err(unexpected(link.peer)),
@@ -168,7 +203,14 @@ impl Cluster {
     ) -> Result<SignedSpec, ClusterError> {
         let link = self.link()?;
         link.clock.settled().await;
-        submit::sign_with_priority(&link, priority, kind, input, params, life.max(MIN_TASK_LIFETIME))
+        submit::sign_with_priority(
+            &link,
+            priority,
+            kind,
+            input,
+            params,
+            life.max(MIN_TASK_LIFETIME),
+        )
     }
 
     /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for capacity.
@@ -183,9 +225,18 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when no master can be reached.
-    pub async fn tasks(&self, state: TaskState, after: Option<(u64, TaskId)>) -> Result<Vec<TaskRecord>, ClusterError> {
+    pub async fn tasks(
+        &self,
+        state: TaskState,
+        after: Option<(u64, TaskId)>,
+    ) -> Result<Vec<TaskRecord>, ClusterError> {
         let link = self.link()?;
-        payload!(link, Tasks, link.call_any_master(RpcRequest::Tasks { state, after }, REQUEST_TIMEOUT).await?)
+        payload!(
+            link,
+            Tasks,
+            link.call_any_master(RpcRequest::Tasks { state, after }, REQUEST_TIMEOUT)
+                .await?
+        )
     }
 
     /// Ends a task that has not ended. Only the node that submitted it and masters may.
@@ -194,7 +245,10 @@ impl Cluster {
     /// [`ClusterError::Refused`] for other members, and for a task that has ended; [`ClusterError::NoTask`].
     pub async fn cancel_task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
         let link = self.link()?;
-        match link.call_any_master(RpcRequest::Cancel(task), REQUEST_TIMEOUT).await? {
+        match link
+            .call_any_master(RpcRequest::Cancel(task), REQUEST_TIMEOUT)
+            .await?
+        {
             RpcResponse::Task(Some(record)) => Ok(*record),
             _ => Err(unexpected(link.peer)),
         }
@@ -205,15 +259,31 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and [`Cluster::submit`].
-    pub async fn retry_task(&self, task: TaskId, timeout: Duration) -> Result<Submitted, ClusterError> {
-        let TaskRecord { mut spec, state, accepted_ms, .. } = self.task(task).await?;
+    pub async fn retry_task(
+        &self,
+        task: TaskId,
+        timeout: Duration,
+    ) -> Result<Submitted, ClusterError> {
+        let TaskRecord {
+            mut spec,
+            state,
+            accepted_ms,
+            ..
+        } = self.task(task).await?;
         if !state.is_final() {
-            return Err(refused(Kind::Conflict, format!("task {task} has not ended: it is {state}; cancel it first")));
+            return Err(refused(
+                Kind::Conflict,
+                format!("task {task} has not ended: it is {state}; cancel it first"),
+            ));
         }
         // No job waits for the new task.
         spec.params.remove(IN_JOB);
-        let life = timeout.max(Duration::from_millis(spec.not_after_ms.saturating_sub(accepted_ms)));
-        let signed = self.sign_task(spec.priority, &spec.kind, spec.input, spec.params, life).await?;
+        let life = timeout.max(Duration::from_millis(
+            spec.not_after_ms.saturating_sub(accepted_ms),
+        ));
+        let signed = self
+            .sign_task(spec.priority, &spec.kind, spec.input, spec.params, life)
+            .await?;
         submit::send(&self.services()?.submitter, signed, timeout).await
     }
 
@@ -221,9 +291,24 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::task`].
-    pub async fn task_change(&self, task: TaskId, after: u64, wait: Duration) -> Result<TaskRecord, ClusterError> {
+    pub async fn task_change(
+        &self,
+        task: TaskId,
+        after: u64,
+        wait: Duration,
+    ) -> Result<TaskRecord, ClusterError> {
         let (link, wait_ms) = (self.link()?, wait_ms(wait));
-        match link.call_any_master(RpcRequest::TaskChange { task, after, wait_ms }, REQUEST_TIMEOUT + wait).await? {
+        match link
+            .call_any_master(
+                RpcRequest::TaskChange {
+                    task,
+                    after,
+                    wait_ms,
+                },
+                REQUEST_TIMEOUT + wait,
+            )
+            .await?
+        {
             RpcResponse::Task(Some(record)) => Ok(*record),
             _ => Err(unexpected(link.peer)),
         }
@@ -235,7 +320,10 @@ impl Cluster {
     /// As [`Cluster::task`].
     pub async fn explain_task(&self, task: TaskId) -> Result<TaskExplanation, ClusterError> {
         let link = self.link()?;
-        match link.wait_for_leader(RpcRequest::Explain(task), REQUEST_TIMEOUT).await? {
+        match link
+            .wait_for_leader(RpcRequest::Explain(task), REQUEST_TIMEOUT)
+            .await?
+        {
             RpcResponse::Explanation(explanation) => Ok(*explanation),
             _ => Err(unexpected(link.peer)),
         }
@@ -254,8 +342,16 @@ impl Cluster {
         wait: Duration,
     ) -> Result<TaskOutput, ClusterError> {
         let (link, wait_ms) = (self.link()?, wait_ms(wait));
-        let request = RpcRequest::Output { task, fence: attempt, offset, wait_ms };
-        match link.call_any_master(request, REQUEST_TIMEOUT + wait).await? {
+        let request = RpcRequest::Output {
+            task,
+            fence: attempt,
+            offset,
+            wait_ms,
+        };
+        match link
+            .call_any_master(request, REQUEST_TIMEOUT + wait)
+            .await?
+        {
             RpcResponse::Output(output) => Ok(*output),
             _ => Err(unexpected(link.peer)),
         }

@@ -18,10 +18,18 @@ impl Cluster {
         let link = self.link()?;
         let side = link.master("make join tokens")?;
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let token = Token::create(&side.key, random::bytes(), role, link.clock.now_ms().saturating_add(ttl_ms));
+        let token = Token::create(
+            &side.key,
+            random::bytes(),
+            role,
+            link.clock.now_ms().saturating_add(ttl_ms),
+        );
         if let Err(error) = tokens::record(&link, &token).await {
             tracing::warn!(%error, "the new join token is listed once there is a leader; it can be revoked by its text");
-            link.tasks.spawn("token record", tokens::record_later(link.clone(), token.clone()));
+            link.tasks.spawn(
+                "token record",
+                tokens::record_later(link.clone(), token.clone()),
+            );
         }
         Ok(token)
     }

@@ -1,7 +1,9 @@
 //! Reads and extends the table of datasets and models.
 
 use crate::base::Kind;
-use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, registry_messages::RegistryRequest, unexpected};
+use crate::cluster::link::{
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, registry_messages::RegistryRequest, unexpected,
+};
 use crate::cluster::{Cluster, ClusterError};
 
 pub(crate) use crate::cluster::link::registry_messages::RegistryPage;
@@ -9,7 +11,10 @@ pub(crate) use crate::cluster::state::registry::{Append, Position};
 
 impl Cluster {
     /// The rows that follow `after`, with every change that was acknowledged before.
-    pub(crate) async fn registry_page(&self, after: Position) -> Result<RegistryPage, ClusterError> {
+    pub(crate) async fn registry_page(
+        &self,
+        after: Position,
+    ) -> Result<RegistryPage, ClusterError> {
         match self.ask_registry(RegistryRequest::Read(after)).await {
             Ok(RpcResponse::Registry(page)) => Ok(page),
             Ok(_) => Err(unexpected(self.link()?.peer)),
@@ -20,10 +25,16 @@ impl Cluster {
 
     /// False if another change came first; then nothing was changed.
     pub(crate) async fn append_to_registry(&self, append: Append) -> Result<bool, ClusterError> {
-        match self.ask_registry(RegistryRequest::Append(Box::new(append))).await {
+        match self
+            .ask_registry(RegistryRequest::Append(Box::new(append)))
+            .await
+        {
             Ok(RpcResponse::Done) => Ok(true),
             Ok(_) => Err(unexpected(self.link()?.peer)),
-            Err(ClusterError::Refused { kind: Kind::Conflict, .. }) => Ok(false),
+            Err(ClusterError::Refused {
+                kind: Kind::Conflict,
+                ..
+            }) => Ok(false),
             Err(error) => Err(error),
         }
     }

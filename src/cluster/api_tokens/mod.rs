@@ -95,7 +95,9 @@ impl ApiTokens {
     pub async fn revoke(&self, sha256: [u8; 32]) -> Result<(), ClusterError> {
         self.change(&|all| {
             let meant = all.values().filter(|token| token.sha256 == sha256);
-            Ok(meant.map(|token| Records::write(&token.name, None)).collect())
+            Ok(meant
+                .map(|token| Records::write(&token.name, None))
+                .collect())
         })
         .await
     }
@@ -103,13 +105,19 @@ impl ApiTokens {
     /// Stores a token in place of any of its name, unless its secret was imported before.
     pub async fn import(&self, token: &ApiTokenRecord) -> Result<(), ClusterError> {
         let key = data_encoding::HEXLOWER.encode(&token.sha256);
-        Box::pin(self.0.update::<Imported, _>(&key, LOG_LIMIT, |imported_ms, writes| {
-            if imported_ms.is_none() {
-                *imported_ms = Some(token.created_ms);
-                writes.extend([Records::write(&token.name, Some(token)), Version::write("", Some(&new_version()))]);
-            }
-            Ok(())
-        }))
+        Box::pin(
+            self.0
+                .update::<Imported, _>(&key, LOG_LIMIT, |imported_ms, writes| {
+                    if imported_ms.is_none() {
+                        *imported_ms = Some(token.created_ms);
+                        writes.extend([
+                            Records::write(&token.name, Some(token)),
+                            Version::write("", Some(&new_version())),
+                        ]);
+                    }
+                    Ok(())
+                }),
+        )
         .await
     }
 
@@ -122,19 +130,23 @@ impl ApiTokens {
         for _ in 0..MAX_TRIES {
             let seen = self.version().await?;
             let planned = plan(&self.all().await?)?;
-            let committing = self.0.update::<Version, _>("", LOG_LIMIT, |version, writes| {
-                let is_current = *version == seen;
-                if is_current {
-                    *version = Some(new_version());
-                    writes.extend_from_slice(&planned);
-                }
-                Ok(is_current)
-            });
+            let committing = self
+                .0
+                .update::<Version, _>("", LOG_LIMIT, |version, writes| {
+                    let is_current = *version == seen;
+                    if is_current {
+                        *version = Some(new_version());
+                        writes.extend_from_slice(&planned);
+                    }
+                    Ok(is_current)
+                });
             if Box::pin(committing).await? {
                 return Ok(());
             }
         }
-        Err(ClusterError::Busy { what: "the cluster's API tokens, which others change at the same time" })
+        Err(ClusterError::Busy {
+            what: "the cluster's API tokens, which others change at the same time",
+        })
     }
 }
 

@@ -69,17 +69,27 @@ impl View {
     /// The majority of the join list keeps candidates that it does not name from forming a second quorum.
     fn is_quorum(&self, agrees: impl Fn(&Candidate) -> bool) -> bool {
         let listed = self.all().filter(|one| one.listed).count() + self.silent;
-        let has_majority = listed == 0 || 2 * self.all().filter(|one| one.listed && agrees(one)).count() > listed;
-        !self.is_crowded() && has_majority && self.all().filter(|one| agrees(one)).count() >= self.expect
+        let has_majority =
+            listed == 0 || 2 * self.all().filter(|one| one.listed && agrees(one)).count() > listed;
+        !self.is_crowded()
+            && has_majority
+            && self.all().filter(|one| agrees(one)).count() >= self.expect
     }
 
     /// Whether another candidate's ballot can found no more.
     fn is_void(&self, ballot: &Ballot) -> bool {
-        match self.others.iter().find(|other| other.peer == ballot.founder) {
+        match self
+            .others
+            .iter()
+            .find(|other| other.peer == ballot.founder)
+        {
             Some(founder) => founder.vote.as_ref() != Some(ballot),
             // Its disk was wiped before any other master had joined it.
             None => {
-                let successors = self.others.iter().filter(|other| other.listed && other.place == ballot.place);
+                let successors = self
+                    .others
+                    .iter()
+                    .filter(|other| other.listed && other.place == ballot.place);
                 self.silent == 0 && self.own.place != ballot.place && successors.count() == 1
             }
         }
@@ -87,7 +97,9 @@ impl View {
 
     /// Decides; `id` must be random. Of competing ballots that of the lowest peer ID stays.
     pub fn decide(&self, id: u64) -> Decision {
-        let Candidate { peer, place, vote, .. } = &self.own;
+        let Candidate {
+            peer, place, vote, ..
+        } = &self.own;
         let own = self.own.open_ballot();
         if own.is_some() && self.is_quorum(|one| one.vote == *vote) {
             return Decision::Found;
@@ -95,10 +107,22 @@ impl View {
         if own.is_none() && vote.as_ref().is_some_and(|vote| !self.is_void(vote)) {
             return Decision::Vote(vote.clone());
         }
-        let can_win = self.is_quorum(|one| one.peer == *peer || one.vote.as_ref().is_none_or(|v| v.founder >= *peer));
-        let open = self.others.iter().filter_map(Candidate::open_ballot).chain(own.filter(|_| can_win));
-        let lowest = open.min_by_key(|ballot| ballot.founder).filter(|_| !self.is_crowded());
-        Decision::Vote(lowest.cloned().or(can_win.then_some(Ballot { founder: *peer, place: *place, id })))
+        let can_win = self.is_quorum(|one| {
+            one.peer == *peer || one.vote.as_ref().is_none_or(|v| v.founder >= *peer)
+        });
+        let open = self
+            .others
+            .iter()
+            .filter_map(Candidate::open_ballot)
+            .chain(own.filter(|_| can_win));
+        let lowest = open
+            .min_by_key(|ballot| ballot.founder)
+            .filter(|_| !self.is_crowded());
+        Decision::Vote(lowest.cloned().or(can_win.then_some(Ballot {
+            founder: *peer,
+            place: *place,
+            id,
+        })))
     }
 
     /// Why there is no cluster yet, for the operator.
@@ -115,8 +139,12 @@ impl View {
                     vote.founder
                 )
             }
-            _ if present < expect => format!("{present} of {expect} masters are there to found the cluster"),
-            _ if !self.is_quorum(|_| true) => "no majority of cluster.join is there to found the cluster".into(),
+            _ if present < expect => {
+                format!("{present} of {expect} masters are there to found the cluster")
+            }
+            _ if !self.is_quorum(|_| true) => {
+                "no majority of cluster.join is there to found the cluster".into()
+            }
             _ => "the masters are choosing the founder".into(),
         }
     }

@@ -50,16 +50,32 @@ pub struct FoundingOptions {
 impl FoundingOptions {
     /// A missing or empty file is an error of the kind `Offline`: it may yet be written.
     pub fn secrets(&self) -> Result<Vec<Secret>, ClusterError> {
-        let Some(path) = &self.secret_file else { return Ok(Vec::new()) };
-        File::open(path).and_then(|mut file| read_secrets(&mut file)).map_err(|error| {
-            let kind = if error.kind() == io::ErrorKind::NotFound { Kind::Offline } else { Kind::Invalid };
-            refused(kind, format!("cluster.secret_file {}: {error}", path.display()))
-        })
+        let Some(path) = &self.secret_file else {
+            return Ok(Vec::new());
+        };
+        File::open(path)
+            .and_then(|mut file| read_secrets(&mut file))
+            .map_err(|error| {
+                let kind = if error.kind() == io::ErrorKind::NotFound {
+                    Kind::Offline
+                } else {
+                    Kind::Invalid
+                };
+                refused(
+                    kind,
+                    format!("cluster.secret_file {}: {error}", path.display()),
+                )
+            })
     }
 
     /// The role to join in.
     pub fn role(&self) -> Result<Role, ClusterError> {
-        let highest = self.secrets()?.iter().map(|secret| secret.role).min().unwrap_or(Role::Master);
+        let highest = self
+            .secrets()?
+            .iter()
+            .map(|secret| secret.role)
+            .min()
+            .unwrap_or(Role::Master);
         match self.role.unwrap_or(highest) {
             role if role >= highest || self.or_lesser => Ok(role.max(highest)),
             role => Err(refused(
@@ -73,11 +89,22 @@ impl FoundingOptions {
 /// Reads a file of secrets; one without any counts as missing.
 pub fn read_secrets(file: &mut dyn Read) -> io::Result<Vec<Secret>> {
     let mut bytes = Vec::new();
-    if file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_FILE_BYTES {
-        return Err(io::Error::other(format!("it has more than {} KiB", MAX_FILE_BYTES / 1024)));
+    if file
+        .take(MAX_FILE_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?
+        > MAX_FILE_BYTES
+    {
+        return Err(io::Error::other(format!(
+            "it has more than {} KiB",
+            MAX_FILE_BYTES / 1024
+        )));
     }
     let secrets = Secret::parse_all(&bytes).map_err(io::Error::other)?;
-    if secrets.is_empty() { Err(io::Error::new(io::ErrorKind::NotFound, "it is empty")) } else { Ok(secrets) }
+    if secrets.is_empty() {
+        Err(io::Error::new(io::ErrorKind::NotFound, "it is empty"))
+    } else {
+        Ok(secrets)
+    }
 }
 
 /// The content of `cluster/founding.cbor`.
@@ -109,7 +136,8 @@ impl Founding {
     pub fn open(options: FoundingOptions, net: Net, repo: &Path) -> Result<Self, ClusterError> {
         let path = repo.join("cluster/founding.cbor");
         let stage = match member_file::read(&path, MAX_FILE_BYTES as u64)? {
-            Some(bytes) => cbor::from_slice(&bytes, MAX_FILE_BYTES).map_err(|e| member_file::damaged(&path, e))?,
+            Some(bytes) => cbor::from_slice(&bytes, MAX_FILE_BYTES)
+                .map_err(|e| member_file::damaged(&path, e))?,
             None => Stage::Voting(None),
         };
         let founding = Founding {

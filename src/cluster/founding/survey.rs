@@ -39,9 +39,14 @@ pub struct Survey {
 impl Founding {
     /// A join token for `role` from the first of these masters that gives one.
     pub async fn token(&self, role: Role, masters: Vec<PeerId>) -> Option<Token> {
-        let secrets = self.secrets_of(role).ok().filter(|secrets| !secrets.is_empty())?;
+        let secrets = self
+            .secrets_of(role)
+            .ok()
+            .filter(|secrets| !secrets.is_empty())?;
         for master in masters {
-            if let (.., Ok(Answer::Master(token))) = self.ask_at(None, address_of(master), role, &secrets).await {
+            if let (.., Ok(Answer::Master(token))) =
+                self.ask_at(None, address_of(master), role, &secrets).await
+            {
                 return Some(token);
             }
         }
@@ -50,17 +55,31 @@ impl Founding {
 
     /// Tells the master of another cluster at this member's join addresses, if there is one, of this membership.
     pub async fn report_stranding(&self, link: &Link) {
-        let Some((master, _)) = *lock(&link.foreign_master) else { return };
-        let Ok(secrets) = self.secrets_of(link.role) else { return };
+        let Some((master, _)) = *lock(&link.foreign_master) else {
+            return;
+        };
+        let Ok(secrets) = self.secrets_of(link.role) else {
+            return;
+        };
 
-        let asking = self.ask(master, link.role, &secrets, Some(Outsider::MemberOf(link.cluster)));
+        let asking = self.ask(
+            master,
+            link.role,
+            &secrets,
+            Some(Outsider::MemberOf(link.cluster)),
+        );
         if let Ok(Err(error)) = tokio::time::timeout(ASK_LIMIT, asking).await {
             tracing::debug!(%error, "the other cluster was not told of this member");
         }
     }
 
     fn secrets_of(&self, role: Role) -> Result<Vec<Secret>, ClusterError> {
-        Ok(self.options.secrets()?.iter().filter_map(|secret| secret.derive(role)).collect())
+        Ok(self
+            .options
+            .secrets()?
+            .iter()
+            .filter_map(|secret| secret.derive(role))
+            .collect())
     }
 
     /// Asks the join list, and the masters that have called.
@@ -81,20 +100,45 @@ impl Founding {
         let mut unlisted = lock(&self.callers).clone();
         unlisted.retain(|peer| !dialled.values().any(|known| known == peer));
         let mut asking = FuturesUnordered::new();
-        for addr in listed.iter().cloned().chain(unlisted.into_iter().map(address_of)) {
+        for addr in listed
+            .iter()
+            .cloned()
+            .chain(unlisted.into_iter().map(address_of))
+        {
             asking.push(self.ask_at(dialled.get(&addr).copied(), addr, role, &secrets));
         }
         while let Some((addr, peer, answer)) = asking.next().await {
             let listed = listed.contains(&addr);
             dialled.extend(peer.map(|peer| (addr.clone(), peer)));
             let error = match (answer, peer) {
-                (Ok(Answer::Master(token)), Some(peer)) => return Ok(Survey { master: Some((peer, token)), ..survey }),
-                (Ok(Answer::Candidate { expect, place, vote }), Some(peer)) => {
-                    if role == Role::Master && self.options.expect.is_some_and(|own| own != expect) {
+                (Ok(Answer::Master(token)), Some(peer)) => {
+                    return Ok(Survey {
+                        master: Some((peer, token)),
+                        ..survey
+                    });
+                }
+                (
+                    Ok(Answer::Candidate {
+                        expect,
+                        place,
+                        vote,
+                    }),
+                    Some(peer),
+                ) => {
+                    if role == Role::Master && self.options.expect.is_some_and(|own| own != expect)
+                    {
                         format!("its cluster.expect is {expect}")
                     } else {
-                        survey.candidates.entry(peer).or_insert(Candidate { peer, place, vote, listed }).listed |=
-                            listed;
+                        survey
+                            .candidates
+                            .entry(peer)
+                            .or_insert(Candidate {
+                                peer,
+                                place,
+                                vote,
+                                listed,
+                            })
+                            .listed |= listed;
                         continue;
                     }
                 }
@@ -110,7 +154,11 @@ impl Founding {
                 (Err(error), _) => error.to_string(),
             };
             survey.silent += usize::from(listed);
-            survey.errors.insert(if error.contains(&addr.to_string()) { error } else { format!("{addr}: {error}") });
+            survey.errors.insert(if error.contains(&addr.to_string()) {
+                error
+            } else {
+                format!("{addr}: {error}")
+            });
         }
         Ok(survey)
     }
@@ -123,18 +171,38 @@ impl Founding {
         secrets: &[Secret],
     ) -> (Multiaddr, Option<PeerId>, Result<Answer, ClusterError>) {
         let asking = async {
-            let reached = self.net.peers().connect(peer.map_or_else(|| addr.clone(), address_of)).await?;
+            let reached = self
+                .net
+                .peers()
+                .connect(peer.map_or_else(|| addr.clone(), address_of))
+                .await?;
             let outsider = (role == Role::Master).then_some(Outsider::MasterAt(self.options.place));
-            self.ask(*peer.insert(reached), role, secrets, outsider).await
+            self.ask(*peer.insert(reached), role, secrets, outsider)
+                .await
         };
-        let late = ClusterError::Timeout { what: "an answer".into(), limit: ASK_LIMIT };
-        let answer = tokio::time::timeout(ASK_LIMIT, Box::pin(asking)).await.unwrap_or(Err(late));
+        let late = ClusterError::Timeout {
+            what: "an answer".into(),
+            limit: ASK_LIMIT,
+        };
+        let answer = tokio::time::timeout(ASK_LIMIT, Box::pin(asking))
+            .await
+            .unwrap_or(Err(late));
         (addr, peer, answer)
     }
 
     /// What this candidate decides on.
     pub fn view(&self, survey: &Survey, expect: usize, vote: Option<Ballot>) -> View {
-        let own = Candidate { peer: self.net.local_peer(), place: self.options.place, vote, listed: survey.is_listed };
-        View { expect, own, others: survey.candidates.values().cloned().collect(), silent: survey.silent }
+        let own = Candidate {
+            peer: self.net.local_peer(),
+            place: self.options.place,
+            vote,
+            listed: survey.is_listed,
+        };
+        View {
+            expect,
+            own,
+            others: survey.candidates.values().cloned().collect(),
+            silent: survey.silent,
+        }
     }
 }

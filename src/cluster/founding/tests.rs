@@ -37,14 +37,29 @@ struct World {
 
 fn fresh(random: &mut SmallRng) -> Node {
     let peer = PeerId::from_bytes(&[&[0, 8][..], &random.random::<[u8; 8]>()].concat()).unwrap();
-    Node { peer, vote: None, has_heard: false, cluster: None, process: Process::Off, side: 0, secret: 0 }
+    Node {
+        peer,
+        vote: None,
+        has_heard: false,
+        cluster: None,
+        process: Process::Off,
+        side: 0,
+        secret: 0,
+    }
 }
 
 impl World {
     fn new(seed: u64, size: usize, expect: usize) -> World {
         let mut random = SmallRng::seed_from_u64(seed);
         let nodes = (0..size).map(|_| fresh(&mut random)).collect();
-        World { seed, random, nodes, listed: size, expect, foundings: 0 }
+        World {
+            seed,
+            random,
+            nodes,
+            listed: size,
+            expect,
+            foundings: 0,
+        }
     }
 
     fn candidate(&self, n: usize) -> Candidate {
@@ -65,7 +80,9 @@ impl World {
             };
         };
         let (own, other) = (&self.nodes[n], &self.nodes[at]);
-        if matches!(other.process, Process::Off) || (own.side, own.secret) != (other.side, other.secret) {
+        if matches!(other.process, Process::Off)
+            || (own.side, own.secret) != (other.side, other.secret)
+        {
             view.silent += usize::from(at < self.listed);
         } else if let Some(cluster) = other.cluster {
             self.nodes[n].has_heard = true;
@@ -84,20 +101,36 @@ impl World {
             Process::Idle if self.nodes[n].cluster.is_some() => {}
             Process::Idle => {
                 // Listed nodes also read those that call them.
-                let known = if n < self.listed { self.nodes.len() } else { self.listed };
+                let known = if n < self.listed {
+                    self.nodes.len()
+                } else {
+                    self.listed
+                };
                 let mut unread: Vec<_> = (0..known).filter(|other| *other != n).collect();
                 unread.shuffle(&mut self.random);
-                let view = View { expect: self.expect, own: self.candidate(n), others: Vec::new(), silent: 0 };
+                let view = View {
+                    expect: self.expect,
+                    own: self.candidate(n),
+                    others: Vec::new(),
+                    silent: 0,
+                };
                 self.nodes[n].process = Process::Reading(view, unread);
             }
             Process::Reading(view, unread) => self.nodes[n].process = self.read(n, view, unread),
             Process::Decided(Decision::Vote(vote)) => self.nodes[n].vote = vote,
             Process::Decided(Decision::Found) => {
-                assert_eq!(self.members(), 0, "a second cluster with seed {}", self.seed);
+                assert_eq!(
+                    self.members(),
+                    0,
+                    "a second cluster with seed {}",
+                    self.seed
+                );
                 self.nodes[n].cluster = Some(self.nodes[n].peer);
                 self.foundings += 1;
             }
-            Process::Joining(cluster) if self.nodes.iter().any(|node| node.cluster == Some(cluster)) => {
+            Process::Joining(cluster)
+                if self.nodes.iter().any(|node| node.cluster == Some(cluster)) =>
+            {
                 self.nodes[n].cluster = Some(cluster);
             }
             Process::Joining(_) => {}
@@ -105,7 +138,10 @@ impl World {
     }
 
     fn members(&self) -> usize {
-        self.nodes.iter().filter(|node| node.cluster.is_some()).count()
+        self.nodes
+            .iter()
+            .filter(|node| node.cluster.is_some())
+            .count()
     }
 
     fn run(&mut self, steps: usize) {
@@ -116,7 +152,9 @@ impl World {
     }
 
     fn start_all(&mut self) {
-        self.nodes.iter_mut().for_each(|node| (node.process, node.side) = (Process::Idle, 0));
+        self.nodes
+            .iter_mut()
+            .for_each(|node| (node.process, node.side) = (Process::Idle, 0));
     }
 
     /// Kills, restarts and partitions, while some nodes run far ahead of others.
@@ -138,7 +176,12 @@ impl World {
                 self.run(20);
             }
         }
-        assert_eq!((self.members(), self.foundings), (members, 1), "seed {}", self.seed);
+        assert_eq!(
+            (self.members(), self.foundings),
+            (members, 1),
+            "seed {}",
+            self.seed
+        );
     }
 }
 
@@ -147,13 +190,18 @@ fn every_start_order_founds_with_the_third_master() {
     for (size, orders) in [(3, 6), (5, 120)] {
         for order in 0..orders {
             // One seed, so that the orders are those of the same peer IDs.
-            let (mut world, mut off, mut rest) = (World::new(1, size, 3), Vec::from_iter(0..size), order);
+            let (mut world, mut off, mut rest) =
+                (World::new(1, size, 3), Vec::from_iter(0..size), order);
             for started in 1..=size {
                 let choices = off.len();
                 world.nodes[off.remove(rest % choices)].process = Process::Idle;
                 rest /= choices;
                 world.run(150);
-                if started < 3 { assert_eq!(world.foundings, 0) } else { world.expect_members(started) }
+                if started < 3 {
+                    assert_eq!(world.foundings, 0)
+                } else {
+                    world.expect_members(started)
+                }
             }
         }
     }
@@ -161,7 +209,9 @@ fn every_start_order_founds_with_the_third_master() {
 
 #[test]
 fn any_master_may_be_killed_or_wiped_at_any_step() {
-    for (steps, n, wiped) in (0..150).flat_map(|steps| (0..6).map(move |case| (steps, case / 2, case % 2 == 1))) {
+    for (steps, n, wiped) in
+        (0..150).flat_map(|steps| (0..6).map(move |case| (steps, case / 2, case % 2 == 1)))
+    {
         let mut world = World::new(2, 3, 3);
         world.start_all();
         world.run(steps);
@@ -178,9 +228,19 @@ fn any_master_may_be_killed_or_wiped_at_any_step() {
 
 #[test]
 fn kills_and_partitions_never_make_two_clusters() {
-    for (size, listed, expect) in [(3, 3, 3), (3, 3, 2), (5, 5, 3), (5, 2, 3), (3, 1, 3), (7, 7, 4)] {
+    for (size, listed, expect) in [
+        (3, 3, 3),
+        (3, 3, 2),
+        (5, 5, 3),
+        (5, 2, 3),
+        (3, 1, 3),
+        (7, 7, 4),
+    ] {
         for seed in 0..400 {
-            let mut world = World { listed, ..World::new(seed, size, expect) };
+            let mut world = World {
+                listed,
+                ..World::new(seed, size, expect)
+            };
             world.disturb();
             world.start_all();
             world.expect_members(size);
@@ -190,9 +250,16 @@ fn kills_and_partitions_never_make_two_clusters() {
 
 #[test]
 fn candidates_outside_the_join_list_form_no_second_quorum() {
-    let mut world = World { listed: 2, ..World::new(3, 6, 3) };
+    let mut world = World {
+        listed: 2,
+        ..World::new(3, 6, 3)
+    };
     world.start_all();
-    world.nodes.iter_mut().step_by(2).for_each(|node| node.side = 1);
+    world
+        .nodes
+        .iter_mut()
+        .step_by(2)
+        .for_each(|node| node.side = 1);
     world.run(2_000);
     assert_eq!(world.foundings, 0);
 }
@@ -200,10 +267,24 @@ fn candidates_outside_the_join_list_form_no_second_quorum() {
 #[test]
 fn a_vote_for_a_withdrawn_ballot_does_not_count_for_the_next() {
     let world = World::new(4, 2, 2);
-    let voting =
-        |n, id| Candidate { vote: Some(Ballot { founder: world.nodes[0].peer, place: 0, id }), ..world.candidate(n) };
-    let founds =
-        |id| View { expect: 2, own: voting(0, 2), others: vec![voting(1, id)], silent: 1 }.decide(3) == Decision::Found;
+    let voting = |n, id| Candidate {
+        vote: Some(Ballot {
+            founder: world.nodes[0].peer,
+            place: 0,
+            id,
+        }),
+        ..world.candidate(n)
+    };
+    let founds = |id| {
+        View {
+            expect: 2,
+            own: voting(0, 2),
+            others: vec![voting(1, id)],
+            silent: 1,
+        }
+        .decide(3)
+            == Decision::Found
+    };
     assert_eq!([1, 2].map(founds), [false, true]);
 }
 
@@ -214,7 +295,11 @@ fn wiped_masters_that_are_cut_off_wait_and_then_join() {
         world.start_all();
         world.expect_members(size);
         for n in 0..2 {
-            world.nodes[n] = Node { side: 1, process: Process::Idle, ..fresh(&mut world.random) };
+            world.nodes[n] = Node {
+                side: 1,
+                process: Process::Idle,
+                ..fresh(&mut world.random)
+            };
         }
         world.run(300);
         assert_eq!(world.members(), size - 2);
@@ -229,11 +314,17 @@ fn a_wrong_secret_does_not_count_and_twice_the_expected_number_founds_nothing() 
     for (size, wrong, members) in [(3, 1, 0), (5, 2, 3), (6, 0, 0), (6, 3, 0)] {
         for seed in 0..20 {
             let mut world = World::new(seed, size, 3);
-            world.nodes[..wrong].iter_mut().for_each(|node| node.secret = 1);
+            world.nodes[..wrong]
+                .iter_mut()
+                .for_each(|node| node.secret = 1);
             world.disturb();
             world.start_all();
             world.run(1_000);
-            assert_eq!(world.members(), members, "{size} candidates with seed {seed}");
+            assert_eq!(
+                world.members(),
+                members,
+                "{size} candidates with seed {seed}"
+            );
         }
     }
 }

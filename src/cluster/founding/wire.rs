@@ -73,83 +73,163 @@ impl Founding {
         outsider: Option<Outsider>,
     ) -> Result<Answer, ClusterError> {
         let own = self.net.local_peer();
-        let (_, mut stream) = match self.net.streams().open(peer, &[PROTOCOL], Class::Control).await {
+        let (_, mut stream) = match self
+            .net
+            .streams()
+            .open(peer, &[PROTOCOL], Class::Control)
+            .await
+        {
             Err(NetError::Unsupported { .. }) => {
-                return Err(refused(Kind::Offline, "it is starting, or has no cluster.secret_file"));
+                return Err(refused(
+                    Kind::Offline,
+                    "it is starting, or has no cluster.secret_file",
+                ));
             }
             opened => opened?,
         };
-        let proofs = secrets.iter().map(|secret| ByteArray::new(secret.prove(&own, &peer))).collect();
-        frame::write(&mut stream, &Question { role, proofs, outsider }).await?;
-        match frame::read(&mut stream, MAX_MESSAGE_BYTES).await?.ok_or(NetError::Closed { peer })? {
+        let proofs = secrets
+            .iter()
+            .map(|secret| ByteArray::new(secret.prove(&own, &peer)))
+            .collect();
+        frame::write(
+            &mut stream,
+            &Question {
+                role,
+                proofs,
+                outsider,
+            },
+        )
+        .await?;
+        match frame::read(&mut stream, MAX_MESSAGE_BYTES)
+            .await?
+            .ok_or(NetError::Closed { peer })?
+        {
             Reply::Proved { signature, answer }
-                if secrets.iter().any(|s| s.is_countersigned(&signature, &own, &peer)) =>
+                if secrets
+                    .iter()
+                    .any(|s| s.is_countersigned(&signature, &own, &peer)) =>
             {
                 Ok(answer)
             }
-            _ => Err(refused(Kind::Denied, "it has another secret, cannot read its secret file, or is no master")),
+            _ => Err(refused(
+                Kind::Denied,
+                "it has another secret, cannot read its secret file, or is no master",
+            )),
         }
     }
 
     /// Answers questions until the node stops; `link` returns that of the current membership.
     pub async fn serve(self: Arc<Self>, link: impl Fn() -> Option<Arc<Link>> + Send + Sync) {
-        let inbound = ReceiverStream::new(self.net.streams().accept(&[PROTOCOL], Class::Control, MAX_STREAMS.1));
-        let (founding, link, limits) = (&self, &link, &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1));
-        let serve_one = |Inbound { peer, mut stream, .. }| async move {
-            let Some(_permit) = limits.try_acquire(peer, false) else { return };
+        let inbound = ReceiverStream::new(self.net.streams().accept(
+            &[PROTOCOL],
+            Class::Control,
+            MAX_STREAMS.1,
+        ));
+        let (founding, link, limits) =
+            (&self, &link, &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1));
+        let serve_one = |Inbound {
+                             peer, mut stream, ..
+                         }| async move {
+            let Some(_permit) = limits.try_acquire(peer, false) else {
+                return;
+            };
             let serving = async {
-                let question: Question = frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
+                let question: Question =
+                    frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
                 let reply = founding.reply(peer, &question, link());
                 frame::write(&mut stream, &reply).await.ok()?;
                 let closed = stream.close().await.ok();
 
-                if let (Reply::Proved { answer: Answer::Master(_), .. }, Some(link)) = (&reply, link()) {
+                if let (
+                    Reply::Proved {
+                        answer: Answer::Master(_),
+                        ..
+                    },
+                    Some(link),
+                ) = (&reply, link())
+                {
                     note_outsider(&link, peer, &question).await;
                 }
                 closed
             };
-            if !matches!(tokio::time::timeout(SERVE_LIMIT, serving).await, Ok(Some(()))) {
+            if !matches!(
+                tokio::time::timeout(SERVE_LIMIT, serving).await,
+                Ok(Some(()))
+            ) {
                 tracing::debug!(%peer, "a question about founding was not answered");
             }
         };
         inbound.for_each_concurrent(MAX_STREAMS.1, serve_one).await;
     }
 
-    fn reply(&self, peer: PeerId, &Question { role, ref proofs, .. }: &Question, link: Option<Arc<Link>>) -> Reply {
+    fn reply(
+        &self,
+        peer: PeerId,
+        &Question {
+            role, ref proofs, ..
+        }: &Question,
+        link: Option<Arc<Link>>,
+    ) -> Reply {
         let own = self.net.local_peer();
         let secrets = self.admitting_secrets();
-        let check =
-            |proof: &ByteArray<32>| secrets.iter().find_map(|secret| secret.countersign(role, proof, &peer, &own));
-        let Some(signature) = proofs.iter().take(MAX_SECRETS).find_map(check) else { return Reply::Denied };
-        let expect = self.options.expect.filter(|_| self.options.role.is_none_or(|own| own == Role::Master));
+        let check = |proof: &ByteArray<32>| {
+            secrets
+                .iter()
+                .find_map(|secret| secret.countersign(role, proof, &peer, &own))
+        };
+        let Some(signature) = proofs.iter().take(MAX_SECRETS).find_map(check) else {
+            return Reply::Denied;
+        };
+        let expect = self
+            .options
+            .expect
+            .filter(|_| self.options.role.is_none_or(|own| own == Role::Master));
         let answer = match (self.stage(), expect) {
             (Stage::Voting(vote), Some(expect)) => {
                 let mut callers = lock(&self.callers);
                 if role == Role::Master && callers.len() < MAX_CALLERS && callers.insert(peer) {
                     self.called.notify_one();
                 }
-                Answer::Candidate { expect, place: self.options.place, vote }
+                Answer::Candidate {
+                    expect,
+                    place: self.options.place,
+                    vote,
+                }
             }
             (Stage::Voting(_), None) if link.is_none() => Answer::Waiting,
-            _ => link.and_then(|link| token(&link, role)).map_or(Answer::Founded, Answer::Master),
+            _ => link
+                .and_then(|link| token(&link, role))
+                .map_or(Answer::Founded, Answer::Master),
         };
-        Reply::Proved { signature: signature.into(), answer }
+        Reply::Proved {
+            signature: signature.into(),
+            answer,
+        }
     }
 }
 
 /// Passes on what a caller with a valid proof has said about itself. A leecher's secret opens no alert.
 async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
-    let Some(outsider) = question.outsider else { return };
+    let Some(outsider) = question.outsider else {
+        return;
+    };
     let request = RpcRequest::Members(MembersRequest::Outsider(peer, outsider));
 
     // The caller repeats its question, so a failure needs no retry.
     let _ = match (outsider, question.role) {
         (Outsider::MasterAt(_), Role::Master) => link.call_any_master(request, SERVE_LIMIT).await,
-        (Outsider::MemberOf(_), Role::Master | Role::Worker) => link.call_leader(request, SERVE_LIMIT).await,
+        (Outsider::MemberOf(_), Role::Master | Role::Worker) => {
+            link.call_leader(request, SERVE_LIMIT).await
+        }
         _ => return,
     };
 }
 
 fn token(link: &Link, role: Role) -> Option<Token> {
-    Some(Token::create(&link.master.as_ref()?.key, random::bytes(), role, link.clock.now_ms() + TOKEN_MS))
+    Some(Token::create(
+        &link.master.as_ref()?.key,
+        random::bytes(),
+        role,
+        link.clock.now_ms() + TOKEN_MS,
+    ))
 }

@@ -54,18 +54,32 @@ impl Watcher {
             }
         };
         let (opened, closed) = self.alerts.update(found, self.link.clock.now_ms());
-        let changes = closed.into_iter().map(AlertEvent::Closed).chain(opened.into_iter().map(AlertEvent::Opened));
-        changes.chain([AlertEvent::Checked(self.alerts.open().len())]).collect()
+        let changes = closed
+            .into_iter()
+            .map(AlertEvent::Closed)
+            .chain(opened.into_iter().map(AlertEvent::Opened));
+        changes
+            .chain([AlertEvent::Checked(self.alerts.open().len())])
+            .collect()
     }
 }
 
 /// The events until the membership ends.
 pub fn watch(link: Arc<Link>) -> impl Stream<Item = AlertEvent> + Send {
     let tasks = link.tasks.clone();
-    let watcher = Watcher { link, alerts: Alerts::default(), failures: 0 };
-    let checks = stream::unfold((watcher, Duration::ZERO), |(mut watcher, pause)| async move {
-        tokio::time::sleep(pause).await;
-        Some((stream::iter(watcher.check().await), (watcher, PAUSE)))
-    });
-    checks.flatten().take_until(async move { tasks.stopped().await })
+    let watcher = Watcher {
+        link,
+        alerts: Alerts::default(),
+        failures: 0,
+    };
+    let checks = stream::unfold(
+        (watcher, Duration::ZERO),
+        |(mut watcher, pause)| async move {
+            tokio::time::sleep(pause).await;
+            Some((stream::iter(watcher.check().await), (watcher, PAUSE)))
+        },
+    );
+    checks
+        .flatten()
+        .take_until(async move { tasks.stopped().await })
 }

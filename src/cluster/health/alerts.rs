@@ -9,8 +9,8 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Member, MemberState,
     alerts::{
-        Alert, Alerts, UnreachedMasters, draining, duplicate_name, duplicated, failed_copies, few_holders, low_disk,
-        outdated, problems, under_replicated,
+        Alert, Alerts, UnreachedMasters, draining, duplicate_name, duplicated, failed_copies,
+        few_holders, low_disk, outdated, problems, under_replicated,
     },
     view::MemberStatus,
 };
@@ -36,10 +36,12 @@ impl Monitor {
                     problems.extend(self.privacy_gaps.alerts("privacy-gap"));
                     problems.extend(self.stranded_alert());
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());
-                    opened.iter().for_each(|Alert { name, message, .. }| tracing::warn!(alert = name, "{message}"));
-                    closed
-                        .iter()
-                        .for_each(|Alert { name, message, .. }| tracing::info!(alert = name, "over: {message}"));
+                    opened.iter().for_each(|Alert { name, message, .. }| {
+                        tracing::warn!(alert = name, "{message}")
+                    });
+                    closed.iter().for_each(|Alert { name, message, .. }| {
+                        tracing::info!(alert = name, "over: {message}")
+                    });
                     self.publish(Some(alerts.open()));
                 }
                 Err(e) => tracing::error!("the members cannot be read: {e}"),
@@ -50,14 +52,20 @@ impl Monitor {
 
     /// Sets the open alerts; `None` when the leadership has ended.
     pub fn publish(&self, open: Option<Vec<Alert>>) {
-        self.link.metrics.alerts(open.as_deref().unwrap_or_default());
+        self.link
+            .metrics
+            .alerts(open.as_deref().unwrap_or_default());
         self.alerts.send_replace(open);
     }
 
     /// The open alerts; a new leader first looks for them.
     pub async fn open_alerts(&self) -> Option<Vec<Alert>> {
         let mut alerts = self.alerts.subscribe();
-        tokio::time::timeout(status_limit(&self.link), alerts.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
+        tokio::time::timeout(status_limit(&self.link), alerts.wait_for(Option::is_some))
+            .await
+            .ok()?
+            .ok()?
+            .clone()
     }
 
     /// By place, since several daemons on one host rightly share its name.
@@ -66,10 +74,16 @@ impl Monitor {
         let mut by_place: BTreeMap<_, Vec<PeerId>> = BTreeMap::new();
         for member in members {
             if let Some(facts) = all.get(&member.peer).filter(|facts| facts.place.is_some()) {
-                by_place.entry((facts.place, &facts.name)).or_default().push(member.peer);
+                by_place
+                    .entry((facts.place, &facts.name))
+                    .or_default()
+                    .push(member.peer);
             }
         }
-        Ok(by_place.iter().filter_map(|((_, name), peers)| duplicate_name(name, peers)).collect())
+        Ok(by_place
+            .iter()
+            .filter_map(|((_, name), peers)| duplicate_name(name, peers))
+            .collect())
     }
 
     fn problems(&self, since: &mut UnreachedMasters, now: u64) -> Result<Vec<Alert>, StateError> {
@@ -78,12 +92,27 @@ impl Monitor {
         let status = |member: &Member| {
             let state = super::status::shown_state(member.state, silent(member));
             let (peer, node, role) = (member.peer, member.node, member.role);
-            MemberStatus { peer, node, role, state, voter: false, addresses: Vec::new() }
+            MemberStatus {
+                peer,
+                node,
+                role,
+                state,
+                voter: false,
+                addresses: Vec::new(),
+            }
         };
         let mut out = problems(true, &members.iter().map(status).collect::<Vec<_>>());
-        out.extend(self.pins.progress.resources(&members, now).iter().filter_map(low_disk));
+        out.extend(
+            self.pins
+                .progress
+                .resources(&members, now)
+                .iter()
+                .filter_map(low_disk),
+        );
         out.extend(self.duplicate_names(&members)?);
-        let running = members.iter().filter(|member| member.role == Role::Master && !silent(member));
+        let running = members
+            .iter()
+            .filter(|member| member.role == Role::Master && !silent(member));
         let running: Vec<PeerId> = running.map(|master| master.peer).collect();
         let mut unreached = Vec::new();
         for member in &members {
@@ -91,14 +120,30 @@ impl Monitor {
                 out.push(duplicated(member.peer));
             }
             let report = self.pins.progress.reported(member.node, now);
-            let missed = |master: &&PeerId| report.as_ref().is_some_and(|report| report.unreached.contains(master));
-            unreached.extend(running.iter().filter(missed).map(|master| (*master, member.peer)));
+            let missed = |master: &&PeerId| {
+                report
+                    .as_ref()
+                    .is_some_and(|report| report.unreached.contains(master))
+            };
+            unreached.extend(
+                running
+                    .iter()
+                    .filter(missed)
+                    .map(|master| (*master, member.peer)),
+            );
         }
         out.extend(since.update(unreached, now));
         let groups = self.pins.progress.groups().borrow().clone();
         if groups.used {
-            let drained = members.iter().filter(|member| member.state == MemberState::Draining);
-            let orphans = |node| self.pins.progress.reported(node, now).map_or(0, |report| report.orphans.len());
+            let drained = members
+                .iter()
+                .filter(|member| member.state == MemberState::Draining);
+            let orphans = |node| {
+                self.pins
+                    .progress
+                    .reported(node, now)
+                    .map_or(0, |report| report.orphans.len())
+            };
             let held = |node| groups.of(node).groups.len() + orphans(node);
             out.extend(drained.filter_map(|member| draining(member.peer, held(member.node))));
             out.extend(
@@ -108,12 +153,28 @@ impl Monitor {
                     .map(|member| outdated(member.peer)),
             );
             let (copies, fitness) = self.pins.fitness_of_members(now)?;
-            let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);
-            let able = fitness.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).count();
+            let min = groups
+                .pools()
+                .iter()
+                .map(|pool| pool.copies(copies).min)
+                .fold(copies.min, usize::max);
+            let able = fitness
+                .values()
+                .filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving))
+                .count();
             out.extend(few_holders(able, min));
             let census = self.pins.progress.census.borrow();
-            out.extend(under_replicated(census.under_replicated, census.unavailable, able < copies.target));
-            out.extend(census.failed.iter().map(|(peer, (count, reason))| failed_copies(*peer, *count, reason)));
+            out.extend(under_replicated(
+                census.under_replicated,
+                census.unavailable,
+                able < copies.target,
+            ));
+            out.extend(
+                census
+                    .failed
+                    .iter()
+                    .map(|(peer, (count, reason))| failed_copies(*peer, *count, reason)),
+            );
         }
         Ok(out)
     }

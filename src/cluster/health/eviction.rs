@@ -20,7 +20,11 @@ const CHECK: Duration = Duration::from_secs(10);
 const PAGE: usize = 1_000;
 
 /// The workers that can be evicted, longest lost first.
-fn evictable(state: &State, masters: &BTreeSet<NodeId>, now_ms: u64) -> Result<Vec<NodeId>, StateError> {
+fn evictable(
+    state: &State,
+    masters: &BTreeSet<NodeId>,
+    now_ms: u64,
+) -> Result<Vec<NodeId>, StateError> {
     unneeded(state, EvictionPlan::new(&state.members()?, masters, now_ms))
 }
 
@@ -53,14 +57,25 @@ impl Monitor {
 
     /// How many members have to go, if there may be `most`.
     fn excess_members(&self, most: u64) -> usize {
-        (self.raft.state().meta().map_or(0, |meta| meta.members) + FREE_SLOTS).saturating_sub(most) as usize
+        (self.raft.state().meta().map_or(0, |meta| meta.members) + FREE_SLOTS).saturating_sub(most)
+            as usize
     }
 
     async fn free_slots(&self, most: u64) -> Result<(), StateError> {
-        let (status, state, now_ms) = (self.raft.status(), self.raft.state().clone(), self.raft.now_ms());
-        let masters = status.voters.iter().chain(&status.learners).map(|(node, _)| *node).collect();
+        let (status, state, now_ms) = (
+            self.raft.status(),
+            self.raft.state().clone(),
+            self.raft.now_ms(),
+        );
+        let masters = status
+            .voters
+            .iter()
+            .chain(&status.learners)
+            .map(|(node, _)| *node)
+            .collect();
         if self.excess_members(most) > 0
-            && let Ok(nodes) = crate::base::spawn_blocking(move || evictable(&state, &masters, now_ms)).await
+            && let Ok(nodes) =
+                crate::base::spawn_blocking(move || evictable(&state, &masters, now_ms)).await
         {
             self.evict(nodes?, most).await;
         }
@@ -71,12 +86,20 @@ impl Monitor {
     fn needed_holders(&self) -> BTreeSet<NodeId> {
         let complete = self.pins.progress.complete(boot_ms());
         let groups = &complete.groups;
-        groups.all().filter(|group| complete.of(*group).is_empty()).flat_map(|group| groups.holders(group)).collect()
+        groups
+            .all()
+            .filter(|group| complete.of(*group).is_empty())
+            .flat_map(|group| groups.holders(group))
+            .collect()
     }
 
     /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only copy.
     async fn evict(&self, nodes: Vec<NodeId>, most: u64) {
-        let mut nodes = self.tasks.ask(|answer| LeaderMsg::Idle(nodes, answer)).await.unwrap_or_default();
+        let mut nodes = self
+            .tasks
+            .ask(|answer| LeaderMsg::Idle(nodes, answer))
+            .await
+            .unwrap_or_default();
         let needed = self.needed_holders();
         nodes.retain(|node| {
             let lost = matches!(self.raft.state().member(*node), Ok(Some(m)) if m.state == MemberState::Lost);
@@ -90,7 +113,16 @@ impl Monitor {
             removed = nodes.len(),
             "the cluster is nearly full; the workers that were lost longest are removed and have to join again"
         );
-        if let Err(e) = self.raft.propose_all(nodes.into_iter().map(|node| Command::Remove { node }).collect()).await {
+        if let Err(e) = self
+            .raft
+            .propose_all(
+                nodes
+                    .into_iter()
+                    .map(|node| Command::Remove { node })
+                    .collect(),
+            )
+            .await
+        {
             tracing::debug!("no lost worker was removed: {e}");
         }
     }
@@ -119,8 +151,19 @@ mod tests {
     /// Waits until the failure detector and the scheduler know of a lost member.
     async fn until_idle(master: &Node, node: NodeId) {
         let leader = master.services();
-        poll("it is silent", async || leader.members.is_silent(node).then_some(())).await;
-        poll("it is idle", async || leader.tasks.ask(|to| LeaderMsg::Idle(vec![node], to)).await.ok()?.pop()).await;
+        poll("it is silent", async || {
+            leader.members.is_silent(node).then_some(())
+        })
+        .await;
+        poll("it is idle", async || {
+            leader
+                .tasks
+                .ask(|to| LeaderMsg::Idle(vec![node], to))
+                .await
+                .ok()?
+                .pop()
+        })
+        .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,27 +174,60 @@ mod tests {
         let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
         let mut nodes = Vec::new();
         for n in 1..=5 {
-            let member =
-                MemberInfo { peer: PeerId::random(), storage_id: [n; 16], role: Role::Worker, addrs: Vec::new() };
-            match propose(Command::Admit { member, token_id: [0; 16] }).await {
+            let member = MemberInfo {
+                peer: PeerId::random(),
+                storage_id: [n; 16],
+                role: Role::Worker,
+                addrs: Vec::new(),
+            };
+            match propose(Command::Admit {
+                member,
+                token_id: [0; 16],
+            })
+            .await
+            {
                 Reply::Admitted { node, .. } => nodes.push(node),
                 other => panic!("{other:?}"),
             }
         }
-        let [holds, runs, first, second, _here] = nodes[..] else { unreachable!() };
+        let [holds, runs, first, second, _here] = nodes[..] else {
+            unreachable!()
+        };
         let day = Duration::from_secs(24 * 3600);
-        let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, day).await.unwrap().id;
-        propose(Command::Assign { task, node: runs, attempt: 1 }).await;
+        let task = master
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, day)
+            .await
+            .unwrap()
+            .id;
+        propose(Command::Assign {
+            task,
+            node: runs,
+            attempt: 1,
+        })
+        .await;
         for node in [holds, runs, first, second] {
             propose(Command::Lost { node }).await;
         }
         // Only now, or the placement could make all of them holders.
-        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
-        let pin = PinChange::Put { id: PinId([1; 32]), cid, holders: vec![holds] };
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1])
+            .unwrap()
+            .cid();
+        let pin = PinChange::Put {
+            id: PinId([1; 32]),
+            cid,
+            holders: vec![holds],
+        };
         propose(Command::PinBatch { changes: vec![pin] }).await;
 
         let state = master.cluster.raft().unwrap().state().clone();
-        let removed = || nodes.iter().copied().filter(|node| state.is_removed(*node).unwrap()).collect::<Vec<_>>();
+        let removed = || {
+            nodes
+                .iter()
+                .copied()
+                .filter(|node| state.is_removed(*node).unwrap())
+                .collect::<Vec<_>>()
+        };
         until_idle(&master, second).await;
         let look = async |most| master.services().free_slots(most).await.unwrap();
         // Six members, and one slot too few; but no member was lost for long.
@@ -175,9 +251,18 @@ mod tests {
         let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
         let mut nodes = Vec::new();
         for n in 1..=2 {
-            let member =
-                MemberInfo { peer: PeerId::random(), storage_id: [n; 16], role: Role::Worker, addrs: Vec::new() };
-            let Reply::Admitted { node, .. } = propose(Command::Admit { member, token_id: [0; 16] }).await else {
+            let member = MemberInfo {
+                peer: PeerId::random(),
+                storage_id: [n; 16],
+                role: Role::Worker,
+                addrs: Vec::new(),
+            };
+            let Reply::Admitted { node, .. } = propose(Command::Admit {
+                member,
+                token_id: [0; 16],
+            })
+            .await
+            else {
                 panic!("it is not admitted")
             };
             propose(Command::Lost { node }).await;
@@ -185,14 +270,25 @@ mod tests {
         }
         let group = Group::of(&PinId([0; 32]));
         let value = group::to_text(&[(group, vec![nodes[0]])].into());
-        propose(Command::SetSetting { key: group::key(0), value, expect: None }).await;
+        propose(Command::SetSetting {
+            key: group::key(0),
+            value,
+            expect: None,
+        })
+        .await;
         let groups = master.services().pins.progress.groups();
-        poll("the holder is known", async || groups.borrow().holders_of(&PinId([0; 32])).first().copied()).await;
+        poll("the holder is known", async || {
+            groups.borrow().holders_of(&PinId([0; 32])).first().copied()
+        })
+        .await;
 
         let leader = master.services();
         until_idle(&master, nodes[1]).await;
         leader.evict(nodes.clone(), FREE_SLOTS).await;
-        let removed: Vec<_> = nodes.iter().map(|node| leader.raft.state().is_removed(*node).unwrap()).collect();
+        let removed: Vec<_> = nodes
+            .iter()
+            .map(|node| leader.raft.state().is_removed(*node).unwrap())
+            .collect();
         assert_eq!(removed, [false, true]);
         drop(leader);
         master.stop().await;

@@ -25,7 +25,9 @@ impl EvictionPlan {
     pub fn new(members: &[Member], masters: &BTreeSet<NodeId>, now_ms: u64) -> Self {
         let lost = members.iter().filter(|m| m.state == MemberState::Lost);
         let long = |m: &&Member| {
-            m.role == Role::Worker && !masters.contains(&m.node) && now_ms.saturating_sub(m.since_ms) >= LOST_MS
+            m.role == Role::Worker
+                && !masters.contains(&m.node)
+                && now_ms.saturating_sub(m.since_ms) >= LOST_MS
         };
         let mut lost: Vec<&Member> = lost.filter(long).collect();
         lost.sort_by_key(|m| (m.since_ms, m.node));
@@ -34,8 +36,16 @@ impl EvictionPlan {
 
     /// The plan for these `lost` workers among `members`.
     pub(super) fn of(members: &[Member], lost: Vec<NodeId>) -> Self {
-        let present = members.iter().filter(|m| m.state != MemberState::Lost).map(|m| m.node).collect();
-        EvictionPlan { lost, present, needed: BTreeSet::new() }
+        let present = members
+            .iter()
+            .filter(|m| m.state != MemberState::Lost)
+            .map(|m| m.node)
+            .collect();
+        EvictionPlan {
+            lost,
+            present,
+            needed: BTreeSet::new(),
+        }
     }
 
     /// Whether no worker can be evicted.
@@ -52,7 +62,11 @@ impl EvictionPlan {
 
     /// The workers that can be evicted.
     pub fn evictable(&self) -> Vec<NodeId> {
-        self.lost.iter().filter(|node| !self.needed.contains(node)).copied().collect()
+        self.lost
+            .iter()
+            .filter(|node| !self.needed.contains(node))
+            .copied()
+            .collect()
     }
 }
 
@@ -64,12 +78,27 @@ mod tests {
     const T: u64 = 100 * LOST_MS;
 
     fn member(n: u64, role: Role, state: MemberState, since_ms: u64) -> Member {
-        Member { node: NodeId(n), peer: PeerId::random(), storage_id: [0; 16], role, state, since_ms }
+        Member {
+            node: NodeId(n),
+            peer: PeerId::random(),
+            storage_id: [0; 16],
+            role,
+            state,
+            since_ms,
+        }
     }
 
     fn pin(holders: &[u64]) -> PinRecord {
-        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
-        PinRecord { cid, holders: holders.iter().copied().map(NodeId).collect(), task: None, index: 1, time_ms: 1 }
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1])
+            .unwrap()
+            .cid();
+        PinRecord {
+            cid,
+            holders: holders.iter().copied().map(NodeId).collect(),
+            task: None,
+            index: 1,
+            time_ms: 1,
+        }
     }
 
     #[test]
@@ -87,7 +116,11 @@ mod tests {
             member(9, Role::Worker, Lost, 4),
         ];
         let mut plan = EvictionPlan::new(&members, &BTreeSet::from([NodeId(9)]), T);
-        assert_eq!(plan.evictable(), [7, 8, 4, 3].map(NodeId), "9 is in the Raft membership");
+        assert_eq!(
+            plan.evictable(),
+            [7, 8, 4, 3].map(NodeId),
+            "9 is in the Raft membership"
+        );
         // A copy at a present member is enough; the only copies stay, even if two lost workers hold them.
         plan.pinned(&pin(&[8, 6]));
         plan.pinned(&pin(&[7]));

@@ -42,18 +42,29 @@ impl Monitor {
         // The results of tasks name their holders themselves.
         let plan = EvictionPlan::of(&members, expired.into_iter().collect());
         let reader = state.clone();
-        let read = spawn_blocking(move || unneeded(&reader, plan)).await.map_err(|_| ClusterError::Stopped)?;
+        let read = spawn_blocking(move || unneeded(&reader, plan))
+            .await
+            .map_err(|_| ClusterError::Stopped)?;
         let nodes = read.map_err(storage)?;
-        let idle = self.tasks.ask(|answer| LeaderMsg::Idle(nodes, answer)).await.unwrap_or_default();
+        let idle = self
+            .tasks
+            .ask(|answer| LeaderMsg::Idle(nodes, answer))
+            .await
+            .unwrap_or_default();
 
         let mut commands = Vec::new();
-        let is_gone = |member: &&Member| idle.contains(&member.node) && self.members.is_silent(member.node);
+        let is_gone =
+            |member: &&Member| idle.contains(&member.node) && self.members.is_silent(member.node);
         for member in members.iter().filter(is_gone).take(MAX_REMOVED) {
             tracing::info!(peer = %member.peer, "a worker was lost for members.forget_after, and is removed");
             commands.push(readmission::permit(&self.link, member, Cause::Expired));
             commands.push(Command::Remove { node: member.node });
         }
-        self.raft.propose_all(commands).await.map(drop).map_err(storage)
+        self.raft
+            .propose_all(commands)
+            .await
+            .map(drop)
+            .map_err(storage)
     }
 
     /// The workers that have been lost for long enough, and would join again by themselves.
@@ -61,12 +72,20 @@ impl Monitor {
         let state = self.raft.state();
         let mut expired = BTreeSet::new();
         let all_masters_readmit = state.level().map_err(storage)? >= HOLDS_LEVEL;
-        let Some(after_ms) = settings::forget_after_ms(state).map_err(storage)?.filter(|_| all_masters_readmit) else {
+        let Some(after_ms) = settings::forget_after_ms(state)
+            .map_err(storage)?
+            .filter(|_| all_masters_readmit)
+        else {
             return Ok(expired);
         };
 
-        for member in members.iter().filter(|member| member.role == Role::Worker && member.state == MemberState::Lost) {
-            let facts = state.row::<MemberFacts>(&member.peer.to_string()).map_err(storage)?;
+        for member in members
+            .iter()
+            .filter(|member| member.role == Role::Worker && member.state == MemberState::Lost)
+        {
+            let facts = state
+                .row::<MemberFacts>(&member.peer.to_string())
+                .map_err(storage)?;
             let lost_ms = self.raft.now_ms().saturating_sub(member.since_ms);
             if lost_ms >= after_ms && facts.is_some_and(|facts| facts.rejoins) {
                 expired.insert(member.node);
@@ -76,7 +95,10 @@ impl Monitor {
     }
 
     /// Leaves out the holders of pins. The placement keeps a lost holder until others have the target of copies.
-    fn without_holders(&self, mut nodes: BTreeSet<NodeId>) -> Result<BTreeSet<NodeId>, ClusterError> {
+    fn without_holders(
+        &self,
+        mut nodes: BTreeSet<NodeId>,
+    ) -> Result<BTreeSet<NodeId>, ClusterError> {
         // Any lost worker may have a pin that no other member has: as its upload, or from an earlier placement.
         if nodes.is_empty() || self.pins.progress.census.borrow().unavailable > 0 {
             return Ok(BTreeSet::new());
@@ -84,7 +106,10 @@ impl Monitor {
 
         let groups = self.pins.progress.groups().borrow().clone();
         for byte in 0..=u8::MAX {
-            if !groups.is_current(self.raft.state(), byte).map_err(storage)? {
+            if !groups
+                .is_current(self.raft.state(), byte)
+                .map_err(storage)?
+            {
                 return Ok(BTreeSet::new());
             }
         }

@@ -19,31 +19,82 @@ impl Monitor {
     /// Adds the present values to `registry`. Only the leader has those of the whole cluster, so that sums count them once.
     pub fn sample(&self, registry: &mut Registry) -> Result<(), StateError> {
         let (raft, state) = (self.raft.status(), self.raft.state());
-        let mut gauge =
-            |name: &str, help: &str, value: u64| registry.register(name, help, ConstGauge::new(value as i64));
-        gauge("raft_is_leader", "Whether this master leads", raft.is_leader.into());
-        gauge("raft_term", "The term, which rises with each election", raft.term);
-        gauge("raft_committed_index", "The last log entry that is known to be committed", raft.committed);
-        gauge("raft_applied_index", "The last log entry that this master has applied", raft.applied);
-        gauge("raft_snapshot_index", "The last log entry in this master's snapshot", raft.snapshot);
+        let mut gauge = |name: &str, help: &str, value: u64| {
+            registry.register(name, help, ConstGauge::new(value as i64))
+        };
+        gauge(
+            "raft_is_leader",
+            "Whether this master leads",
+            raft.is_leader.into(),
+        );
+        gauge(
+            "raft_term",
+            "The term, which rises with each election",
+            raft.term,
+        );
+        gauge(
+            "raft_committed_index",
+            "The last log entry that is known to be committed",
+            raft.committed,
+        );
+        gauge(
+            "raft_applied_index",
+            "The last log entry that this master has applied",
+            raft.applied,
+        );
+        gauge(
+            "raft_snapshot_index",
+            "The last log entry in this master's snapshot",
+            raft.snapshot,
+        );
         gauge("raft_voters", "Masters that vote", raft.voters.len() as u64);
         if !raft.is_leader {
             return Ok(());
         }
-        let lag = raft.matched.iter().map(|(_, stored)| raft.committed.saturating_sub(*stored)).max();
-        gauge("raft_lag_entries", "Committed entries that the slowest master lacks, on the leader", lag.unwrap_or(0));
+        let lag = raft
+            .matched
+            .iter()
+            .map(|(_, stored)| raft.committed.saturating_sub(*stored))
+            .max();
+        gauge(
+            "raft_lag_entries",
+            "Committed entries that the slowest master lacks, on the leader",
+            lag.unwrap_or(0),
+        );
         let meta = state.meta()?;
-        gauge("pins", "Pins of the cluster and their parts, on the leader", meta.pins);
+        gauge(
+            "pins",
+            "Pins of the cluster and their parts, on the leader",
+            meta.pins,
+        );
         let subgroups = self.pins.progress.groups.borrow().all().count();
-        gauge("placement_groups", "Groups of pins with holders of their own, on the leader", subgroups as u64);
-        gauge("tasks_open", "Tasks that wait or run, on the leader", meta.live_tasks);
-        gauge("tasks_open_limit", "The most tasks that may be open, on the leader", MAX_LIVE_TASKS);
+        gauge(
+            "placement_groups",
+            "Groups of pins with holders of their own, on the leader",
+            subgroups as u64,
+        );
+        gauge(
+            "tasks_open",
+            "Tasks that wait or run, on the leader",
+            meta.live_tasks,
+        );
+        gauge(
+            "tasks_open_limit",
+            "The most tasks that may be open, on the leader",
+            MAX_LIVE_TASKS,
+        );
         let members = Family::<[(&str, String); 2], Gauge>::default();
         for member in state.members()? {
             let shown = shown_state(member.state, self.members.is_silent(member.node));
-            members.get_or_create(&[("role", member.role.to_string()), ("state", shown)]).inc();
+            members
+                .get_or_create(&[("role", member.role.to_string()), ("state", shown)])
+                .inc();
         }
-        registry.register("members", "Masters and workers by state, on the leader", members);
+        registry.register(
+            "members",
+            "Masters and workers by state, on the leader",
+            members,
+        );
         Ok(())
     }
 
@@ -51,7 +102,11 @@ impl Monitor {
     pub async fn time_tasks(self: Arc<Self>) {
         let mut leads = self.raft.watch_leads();
         while leads.wait_for(|leads| *leads).await.is_ok() {
-            alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(self.record_ends())).await;
+            alongside(
+                async { drop(leads.wait_for(|leads| !leads).await) },
+                Some(self.record_ends()),
+            )
+            .await;
         }
     }
 
@@ -61,7 +116,8 @@ impl Monitor {
             match events.recv().await {
                 Ok((_, Event::TaskEnded { id, state, .. })) => {
                     if let Ok(Some(task)) = self.raft.state().task(&id) {
-                        let took = Duration::from_millis(task.changed_ms.saturating_sub(task.accepted_ms));
+                        let took =
+                            Duration::from_millis(task.changed_ms.saturating_sub(task.accepted_ms));
                         self.link.metrics.task_ended(state, took);
                     }
                 }

@@ -14,7 +14,10 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{link::Link, membership::Members, model::alerts::Alert, pins::PinTracker, raft::Raft, tasks::TaskServer};
+use super::{
+    link::Link, membership::Members, model::alerts::Alert, pins::PinTracker, raft::Raft,
+    tasks::TaskServer,
+};
 
 /// Watches the cluster, on a master.
 pub struct Monitor {

@@ -36,7 +36,12 @@ impl Monitor {
     }
 
     /// Takes the word of the master that has checked the node's proof.
-    pub fn record_outsider(&self, from: &Certificate, peer: PeerId, outsider: Outsider) -> Response {
+    pub fn record_outsider(
+        &self,
+        from: &Certificate,
+        peer: PeerId,
+        outsider: Outsider,
+    ) -> Response {
         from.require(Role::Master)?;
 
         let mut calls = self.recent_outsiders();
@@ -45,19 +50,30 @@ impl Monitor {
         }
         drop(calls);
 
-        Ok(if self.raft.watch().borrow().is_leader { RpcResponse::Done } else { self.link.redirect() })
+        Ok(if self.raft.watch().borrow().is_leader {
+            RpcResponse::Done
+        } else {
+            self.link.redirect()
+        })
     }
 
     fn current_outsiders(&self) -> Vec<(PeerId, Outsider)> {
         let calls = self.recent_outsiders().clone();
-        calls.into_iter().filter(|(peer, _)| !self.link.is_member(peer)).map(|(peer, (_, is))| (peer, is)).collect()
+        calls
+            .into_iter()
+            .filter(|(peer, _)| !self.link.is_member(peer))
+            .map(|(peer, (_, is))| (peer, is))
+            .collect()
     }
 
     pub(super) fn stranded_alert(&self) -> Option<Alert> {
-        let mut members = self.current_outsiders().into_iter().filter_map(|(peer, outsider)| match outsider {
-            Outsider::MemberOf(cluster) => Some((peer, cluster)),
-            Outsider::MasterAt(_) => None,
-        });
+        let mut members = self
+            .current_outsiders()
+            .into_iter()
+            .filter_map(|(peer, outsider)| match outsider {
+                Outsider::MemberOf(cluster) => Some((peer, cluster)),
+                Outsider::MasterAt(_) => None,
+            });
         let (peer, cluster) = members.next()?;
         Some(stranded(1 + members.count(), peer, cluster))
     }
@@ -65,10 +81,16 @@ impl Monitor {
     /// The facts of the members in whose places other nodes wait to join as masters.
     pub fn wiped_masters(&self) -> Response {
         let outsiders = self.current_outsiders();
-        let is_claimed = |place| outsiders.iter().any(|(_, outsider)| *outsider == Outsider::MasterAt(place));
+        let is_claimed = |place| {
+            outsiders
+                .iter()
+                .any(|(_, outsider)| *outsider == Outsider::MasterAt(place))
+        };
 
         let mut all = Arc::unwrap_or_clone(self.raft.state().facts().map_err(storage)?);
-        all.retain(|_, facts| facts.role == Some(Role::Master) && facts.place.is_some_and(is_claimed));
+        all.retain(|_, facts| {
+            facts.role == Some(Role::Master) && facts.place.is_some_and(is_claimed)
+        });
         Ok(RpcResponse::Members(all))
     }
 }

@@ -7,14 +7,19 @@ use futures::{FutureExt, future::join_all};
 
 use super::Monitor;
 use crate::base::{PeerId, Role, tasks::alongside};
-use crate::cluster::link::{Link, Response, RpcRequest, RpcResponse, rpc::StatusResponse, server::status_limit};
+use crate::cluster::link::{
+    Link, Response, RpcRequest, RpcResponse, rpc::StatusResponse, server::status_limit,
+};
 use crate::cluster::model::{MemberState, storage, view::MemberStatus};
 
 /// The status; if no leader vouches for it, with the states by what this master can reach.
 pub async fn status(monitor: &Monitor) -> Response {
     let (link, limit) = (&monitor.link, status_limit(&monitor.link));
     // It begins while a silent leader is still waited for, or both waits would outlast the caller's patience.
-    let early = tokio::time::sleep(limit / 4).then(|()| answering_masters(link, limit)).boxed().shared();
+    let early = tokio::time::sleep(limit / 4)
+        .then(|()| answering_masters(link, limit))
+        .boxed()
+        .shared();
     let mut status = match alongside(logged(monitor), Some(early.clone().map(drop))).await? {
         RpcResponse::Status(status) if status.leader.is_none() => status,
         response => return Ok(response),
@@ -31,7 +36,9 @@ pub async fn status(monitor: &Monitor) -> Response {
             _ => link.net.peers().is_connected(&member.peer),
         };
         match (reached, member.state.as_str()) {
-            (true, "lost" | "suspect") if member.role == Role::Master => member.state = MemberState::Alive.to_string(),
+            (true, "lost" | "suspect") if member.role == Role::Master => {
+                member.state = MemberState::Alive.to_string()
+            }
             (false, "alive" | "draining") => member.state = "suspect".into(),
             _ => {}
         }
@@ -41,9 +48,17 @@ pub async fn status(monitor: &Monitor) -> Response {
 
 async fn answering_masters(link: &Link, limit: Duration) -> Vec<PeerId> {
     let call = |peer| async move {
-        matches!(link.call_member(peer, RpcRequest::Level, limit).await, Ok(RpcResponse::Level(_))).then_some(peer)
+        matches!(
+            link.call_member(peer, RpcRequest::Level, limit).await,
+            Ok(RpcResponse::Level(_))
+        )
+        .then_some(peer)
     };
-    join_all(link.candidates(None).into_iter().map(call)).await.into_iter().flatten().collect()
+    join_all(link.candidates(None).into_iter().map(call))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 async fn logged(monitor: &Monitor) -> Response {
@@ -52,27 +67,44 @@ async fn logged(monitor: &Monitor) -> Response {
     if let (false, Some(leader)) = (raft.is_leader, raft.leader_info.as_ref()) {
         // Only the leader knows which members are suspect; without its response, use the applied state.
         if leader.peer != link.peer
-            && let Ok(answer @ RpcResponse::Status(_)) = link.call(leader.peer, RpcRequest::Status, limit).await
+            && let Ok(answer @ RpcResponse::Status(_)) =
+                link.call(leader.peer, RpcRequest::Status, limit).await
         {
             return Ok(answer);
         }
     }
     // The read barrier proves that this master still leads.
     let barrier = async {
-        raft.is_leader && tokio::time::timeout(limit, monitor.raft.read_barrier()).await.is_ok_and(|r| r.is_ok())
+        raft.is_leader
+            && tokio::time::timeout(limit, monitor.raft.read_barrier())
+                .await
+                .is_ok_and(|r| r.is_ok())
     };
     // Three voters promise that one may fail, which holds only after the change that adds them has ended.
     let (leads, _) = tokio::join!(barrier, tokio::time::timeout(limit, monitor.raft.settled()));
     let known = link.masters();
-    let members = monitor.raft.state().members().map_err(storage)?.into_iter().map(|m| {
-        let state = shown_state(m.state, monitor.members.is_silent(m.node));
-        let addresses = match known.iter().find(|info| info.peer == m.peer) {
-            Some(info) => info.addrs.clone(),
-            None => link.net.peers().addresses_of(&m.peer),
-        };
-        let voter = raft.voters.iter().any(|(node, _)| *node == m.node);
-        MemberStatus { peer: m.peer, node: m.node, role: m.role, state, voter, addresses }
-    });
+    let members = monitor
+        .raft
+        .state()
+        .members()
+        .map_err(storage)?
+        .into_iter()
+        .map(|m| {
+            let state = shown_state(m.state, monitor.members.is_silent(m.node));
+            let addresses = match known.iter().find(|info| info.peer == m.peer) {
+                Some(info) => info.addrs.clone(),
+                None => link.net.peers().addresses_of(&m.peer),
+            };
+            let voter = raft.voters.iter().any(|(node, _)| *node == m.node);
+            MemberStatus {
+                peer: m.peer,
+                node: m.node,
+                role: m.role,
+                state,
+                voter,
+                addresses,
+            }
+        });
     Ok(RpcResponse::Status(StatusResponse {
         leader: leads.then_some(link.peer),
         term: raft.term,
@@ -84,5 +116,9 @@ async fn logged(monitor: &Monitor) -> Response {
 }
 
 pub(super) fn shown_state(state: MemberState, is_silent: bool) -> String {
-    if state == MemberState::Alive && is_silent { "suspect".into() } else { state.to_string() }
+    if state == MemberState::Alive && is_silent {
+        "suspect".into()
+    } else {
+        state.to_string()
+    }
 }

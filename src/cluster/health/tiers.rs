@@ -24,14 +24,24 @@ impl ReportedProblems {
     /// Leechers hold no copies, and their number has no limit.
     pub fn record(&self, from: &Certificate, problem: &str) -> RpcResponse {
         if from.node.is_some() {
-            let problem = problem.chars().filter(|c| !c.is_control()).take(MAX_CHARS).collect();
-            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(from.peer, (boot_ms(), problem));
+            let problem = problem
+                .chars()
+                .filter(|c| !c.is_control())
+                .take(MAX_CHARS)
+                .collect();
+            self.0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(from.peer, (boot_ms(), problem));
         }
         RpcResponse::Done
     }
 
     pub(super) fn alerts(&self, name: &str) -> Vec<Alert> {
-        let (mut problems, now_ms) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), boot_ms());
+        let (mut problems, now_ms) = (
+            self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            boot_ms(),
+        );
         problems.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
         let alerts = problems.iter().map(|(peer, (_, problem))| Alert {
             name: name.into(),
@@ -46,9 +56,19 @@ impl ReportedProblems {
 pub async fn report(link: Arc<Link>) {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
-        if let Some(problem) = link.repo.blocks().archive().and_then(|archive| archive.problem()) {
+        if let Some(problem) = link
+            .repo
+            .blocks()
+            .archive()
+            .and_then(|archive| archive.problem())
+        {
             // An older leader does not know the request; the member's own alert remains.
-            let _ = link.call_leader(RpcRequest::Copies(CopiesRequest::TierProblem(problem)), REPORT_INTERVAL).await;
+            let _ = link
+                .call_leader(
+                    RpcRequest::Copies(CopiesRequest::TierProblem(problem)),
+                    REPORT_INTERVAL,
+                )
+                .await;
         }
     }
 }

@@ -47,15 +47,30 @@ impl JobInbox {
         receiver
     }
 
-    pub async fn answer(&self, from: &Certificate, request: String) -> Result<String, ClusterError> {
+    pub async fn answer(
+        &self,
+        from: &Certificate,
+        request: String,
+    ) -> Result<String, ClusterError> {
         let (answer, response) = oneshot::channel();
-        let call = JobCall { from: from.clone(), request, answer };
+        let call = JobCall {
+            from: from.clone(),
+            request,
+            answer,
+        };
         let calls = lock(&self.0).clone();
-        if calls.is_some_and(|calls| matches!(calls.try_send(call), Err(mpsc::error::TrySendError::Full(_)))) {
-            return Err(ClusterError::Busy { what: "the leader's queue of calls about jobs" });
+        if calls.is_some_and(|calls| {
+            matches!(
+                calls.try_send(call),
+                Err(mpsc::error::TrySendError::Full(_))
+            )
+        }) {
+            return Err(ClusterError::Busy {
+                what: "the leader's queue of calls about jobs",
+            });
         }
-        response
-            .await
-            .map_err(|_| ClusterError::NoLeader { reason: "a new leader has yet to take over the jobs".into() })
+        response.await.map_err(|_| ClusterError::NoLeader {
+            reason: "a new leader has yet to take over the jobs".into(),
+        })
     }
 }

@@ -29,7 +29,9 @@ impl BatchRequest {
     pub(crate) fn wait_ms(&self) -> Option<u32> {
         match self {
             BatchRequest::Submit(_) => None,
-            BatchRequest::Run { wait_ms, .. } | BatchRequest::Wait { wait_ms, .. } => Some(*wait_ms),
+            BatchRequest::Run { wait_ms, .. } | BatchRequest::Wait { wait_ms, .. } => {
+                Some(*wait_ms)
+            }
         }
     }
 }

@@ -40,9 +40,14 @@ struct Round {
 impl Round {
     /// The first candidate that has not been called. A named leader that has failed gets a second call.
     fn next(&mut self, candidates: Vec<PeerId>) -> Option<PeerId> {
-        let again = self.named.take().filter(|leader| self.failed.contains(leader));
+        let again = self
+            .named
+            .take()
+            .filter(|leader| self.failed.contains(leader));
         let calls = |peer: &PeerId| self.called.iter().filter(|called| *called == peer).count();
-        let peer = candidates.into_iter().find(|peer| calls(peer) <= usize::from(again == Some(*peer)))?;
+        let peer = candidates
+            .into_iter()
+            .find(|peer| calls(peer) <= usize::from(again == Some(*peer)))?;
         self.called.push(peer);
         Some(peer)
     }
@@ -60,7 +65,12 @@ impl Link {
         let (leader, former) = (self.leader(), *lock(&self.former_leader));
         // A leader without a connection is most likely down: reachable masters know its successor.
         peers.sort_by_key(|p| {
-            (first != Some(*p), !self.net.peers().is_connected(p), leader != Some(*p), former == Some(*p))
+            (
+                first != Some(*p),
+                !self.net.peers().is_connected(p),
+                leader != Some(*p),
+                former == Some(*p),
+            )
         });
         peers.retain(|p| *p != self.peer);
         peers
@@ -69,7 +79,16 @@ impl Link {
     /// Calls a peer that need not be a master, and is therefore not believed if it says that this node was removed.
     pub fn call_member(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
         Box::pin(async move {
-            rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
+            rpc::call(
+                &self.net,
+                peer,
+                &Call {
+                    certificate: Some(self.certificate()),
+                    ask,
+                },
+                limit,
+            )
+            .await
         })
     }
 
@@ -79,8 +98,15 @@ impl Link {
     }
 
     /// As [`Link::call`], but the election of a `silent` master does not end it.
-    async fn call_ignoring(&self, silent: &[PeerId], peer: PeerId, ask: RpcRequest, limit: Duration) -> Response {
-        let (repeatable, wait_ms, mut elections) = (ask.is_repeatable(), ask.wait_ms(), self.elections());
+    async fn call_ignoring(
+        &self,
+        silent: &[PeerId],
+        peer: PeerId,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Response {
+        let (repeatable, wait_ms, mut elections) =
+            (ask.is_repeatable(), ask.wait_ms(), self.elections());
         let successor = async {
             loop {
                 let leader = elections.successor(peer).await;
@@ -91,7 +117,11 @@ impl Link {
         };
         let calling = async {
             if pipeline::carries(&ask)
-                && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
+                && let Some(answer) = self
+                    .pipelines
+                    .call(self, peer, ask.clone(), limit)
+                    .await
+                    .transpose()
             {
                 return answer;
             }
@@ -109,13 +139,20 @@ impl Link {
 
     /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and when another master is elected.
     pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
-        self.try_pipelined_at(*self.candidates(None).first()?, ask, limit).await
+        self.try_pipelined_at(*self.candidates(None).first()?, ask, limit)
+            .await
     }
 
     /// As [`Link::try_pipelined`], for this master.
-    pub async fn try_pipelined_at(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
+    pub async fn try_pipelined_at(
+        &self,
+        peer: PeerId,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Option<RpcResponse> {
         let wait_ms = ask.wait_ms();
-        let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
+        let patience =
+            limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
         let mut elections = self.elections();
         tokio::select! {
             biased;
@@ -132,7 +169,9 @@ impl Link {
         let asking = async {
             let mut turn = 0;
             loop {
-                let RaftStatus { stopped, is_leader, .. } = side.raft.status();
+                let RaftStatus {
+                    stopped, is_leader, ..
+                } = side.raft.status();
                 if let Some(reason) = stopped {
                     return Err(ClusterError::Raft { reason });
                 }
@@ -144,10 +183,14 @@ impl Link {
                 let asked = self.leader().map(|leader| (leader, limit)).or_else(|| {
                     let mut others = self.candidates(None);
                     others.retain(|peer| self.net.peers().is_connected(peer));
-                    Some((*others.get(turn % others.len().max(1))?, server::status_limit(self)))
+                    Some((
+                        *others.get(turn % others.len().max(1))?,
+                        server::status_limit(self),
+                    ))
                 });
                 if let Some((peer, limit)) = asked.filter(|(peer, _)| *peer != self.peer)
-                    && let Ok(RpcResponse::Status(now)) = self.call(peer, RpcRequest::Status, limit).await
+                    && let Ok(RpcResponse::Status(now)) =
+                        self.call(peer, RpcRequest::Status, limit).await
                     && now.leader.is_some()
                 {
                     return Ok(now.committed);
@@ -156,12 +199,21 @@ impl Link {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
-        let reason = "without one, this master cannot tell whether it has the latest changes".into();
-        let committed = tokio::time::timeout(limit, asking).await.map_err(|_| ClusterError::NoLeader { reason })??;
+        let reason =
+            "without one, this master cannot tell whether it has the latest changes".into();
+        let committed = tokio::time::timeout(limit, asking)
+            .await
+            .map_err(|_| ClusterError::NoLeader { reason })??;
         let mut status = side.raft.watch();
-        let applied = tokio::time::timeout(limit, status.wait_for(|own| own.applied >= committed)).await;
-        let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };
-        applied.map_err(|_| behind)?.map(drop).map_err(|_| ClusterError::Stopped)
+        let applied =
+            tokio::time::timeout(limit, status.wait_for(|own| own.applied >= committed)).await;
+        let behind = ClusterError::Busy {
+            what: "a master that has yet to catch up with the log",
+        };
+        applied
+            .map_err(|_| behind)?
+            .map(drop)
+            .map_err(|_| ClusterError::Stopped)
     }
 
     /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no capacity
@@ -169,9 +221,13 @@ impl Link {
     pub async fn call_any_master(&self, ask: RpcRequest, limit: Duration) -> Response {
         if self.master.is_some() {
             let (own, handler) = (self.certificate(), self.handler()?);
-            return match tokio::time::timeout(limit, handler.answer(&own, FEATURE_LEVEL, ask)).await {
+            return match tokio::time::timeout(limit, handler.answer(&own, FEATURE_LEVEL, ask)).await
+            {
                 Ok(answer) => answer,
-                Err(_) => Err(ClusterError::Timeout { what: "an answer of the cluster".into(), limit }),
+                Err(_) => Err(ClusterError::Timeout {
+                    what: "an answer of the cluster".into(),
+                    limit,
+                }),
             };
         }
         let calling: PendingCall<'_> = Box::pin(self.call_in_turn(ask, limit));
@@ -186,7 +242,10 @@ impl Link {
                 let (mut round, mut outdated) = (Round::default(), Vec::new());
                 while let Some(peer) = round.next(self.candidates(round.named)) {
                     let elections = self.elections();
-                    match self.call_ignoring(&round.silent, peer, ask.clone(), patience).await {
+                    match self
+                        .call_ignoring(&round.silent, peer, ask.clone(), patience)
+                        .await
+                    {
                         // The announcement is newer than a redirect, and masters that have failed may answer now.
                         Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
@@ -200,9 +259,11 @@ impl Link {
                             *lock(&tried) = e.to_string();
                         }
                         Err(e) if is_final(&e) => return Err(e),
-                        Err(e @ ClusterError::Refused { kind: Kind::Busy, .. })
-                            if matches!(ask, RpcRequest::Submit(_)) =>
-                        {
+                        Err(
+                            e @ ClusterError::Refused {
+                                kind: Kind::Busy, ..
+                            },
+                        ) if matches!(ask, RpcRequest::Submit(_)) => {
                             return Err(e);
                         }
                         Err(e) => {
@@ -217,7 +278,10 @@ impl Link {
                 }
                 // Waiting does not help against a leader that does not know the request.
                 let all = outdated.len() == round.called.len();
-                if let Some(peer) = outdated.into_iter().find(|peer| all || self.leader() == Some(*peer)) {
+                if let Some(peer) = outdated
+                    .into_iter()
+                    .find(|peer| all || self.leader() == Some(*peer))
+                {
                     return Err(ClusterError::Outdated { peer });
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -225,18 +289,25 @@ impl Link {
         };
         match tokio::time::timeout(limit, asking).await {
             Ok(answer) => answer,
-            Err(_) => Err(ClusterError::NoLeader { reason: self.stranding().unwrap_or_else(|| lock(&tried).clone()) }),
+            Err(_) => Err(ClusterError::NoLeader {
+                reason: self.stranding().unwrap_or_else(|| lock(&tried).clone()),
+            }),
         }
     }
 
     /// Calls the leader, whose address any master knows.
     pub async fn call_leader(&self, request: RpcRequest, limit: Duration) -> Response {
         let reason = match self.call_any_master(request.clone(), limit).await? {
-            RpcResponse::Elsewhere { leader: Some(leader), .. } if leader != self.peer => {
+            RpcResponse::Elsewhere {
+                leader: Some(leader),
+                ..
+            } if leader != self.peer => {
                 match self.call(leader, request, limit).await {
                     Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
                     // Callers must not take this for an earlier release, and skip what that cannot do.
-                    Err(ClusterError::Net(error)) if matches!(*error, NetError::Unsupported { .. }) => {
+                    Err(ClusterError::Net(error))
+                        if matches!(*error, NetError::Unsupported { .. }) =>
+                    {
                         "the last leader is starting, or has left the cluster"
                     }
                     response => return response,
@@ -245,7 +316,9 @@ impl Link {
             RpcResponse::Elsewhere { .. } => "no leader is elected yet",
             response => return Ok(response),
         };
-        Err(ClusterError::NoLeader { reason: reason.into() })
+        Err(ClusterError::NoLeader {
+            reason: reason.into(),
+        })
     }
 
     /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
@@ -266,22 +339,44 @@ impl Link {
     }
 
     /// Proposes commands to the current leader, and again after errors, until `limit`. All of them must be idempotent.
-    pub async fn propose(&self, commands: Vec<Command>, limit: Duration) -> Result<Vec<Reply>, ClusterError> {
-        self.propose_requests(commands.into_iter().map(Request::once).collect(), limit).await
+    pub async fn propose(
+        &self,
+        commands: Vec<Command>,
+        limit: Duration,
+    ) -> Result<Vec<Reply>, ClusterError> {
+        self.propose_requests(commands.into_iter().map(Request::once).collect(), limit)
+            .await
     }
 
     /// [`Link::propose`] for one command that is not idempotent: the log applies it once.
-    pub async fn propose_once(&self, command: Command, limit: Duration) -> Result<Reply, ClusterError> {
+    pub async fn propose_once(
+        &self,
+        command: Command,
+        limit: Duration,
+    ) -> Result<Reply, ClusterError> {
         self.propose_as(random::bytes(), command, limit).await
     }
 
     /// [`Link::propose_one`] under an id, which the log applies once, whichever masters propose it; zeros are no id.
-    pub async fn propose_as(&self, id: [u8; 16], command: Command, limit: Duration) -> Result<Reply, ClusterError> {
-        let request = Request { client: id, sequence: 1, command };
+    pub async fn propose_as(
+        &self,
+        id: [u8; 16],
+        command: Command,
+        limit: Duration,
+    ) -> Result<Reply, ClusterError> {
+        let request = Request {
+            client: id,
+            sequence: 1,
+            command,
+        };
         only(self.propose_requests(vec![request], limit).await?)
     }
 
-    async fn propose_requests(&self, requests: Vec<Request>, limit: Duration) -> Result<Vec<Reply>, ClusterError> {
+    async fn propose_requests(
+        &self,
+        requests: Vec<Request>,
+        limit: Duration,
+    ) -> Result<Vec<Reply>, ClusterError> {
         let side = self.master("change the cluster")?;
         let reason = Mutex::new("no leader is elected yet".to_owned());
         let mut status = side.raft.watch();
@@ -290,37 +385,61 @@ impl Link {
                 let seen = term_and_leader(&status.borrow_and_update());
                 match self.handler()?.propose(requests.clone()).await {
                     Ok(replies) => return Ok(replies),
-                    Err(ProposeError::Stopped(reason)) => return Err(ClusterError::Raft { reason }),
-                    Err(ProposeError::TooLarge(message)) => {
-                        return Err(ClusterError::Refused { kind: Kind::Invalid, message });
+                    Err(ProposeError::Stopped(reason)) => {
+                        return Err(ClusterError::Raft { reason });
                     }
-                    Err(ProposeError::NotLeader { leader: Some((node, info)) }) if info.peer != self.peer => {
+                    Err(ProposeError::TooLarge(message)) => {
+                        return Err(ClusterError::Refused {
+                            kind: Kind::Invalid,
+                            message,
+                        });
+                    }
+                    Err(ProposeError::NotLeader {
+                        leader: Some((node, info)),
+                    }) if info.peer != self.peer => {
                         // A dead leader never answers: give the call up as soon as another leader is known.
                         let mut changes = status.clone();
-                        let replaced = changes.wait_for(|now| now.leader.is_some_and(|other| other != node));
+                        let replaced =
+                            changes.wait_for(|now| now.leader.is_some_and(|other| other != node));
                         let answer = tokio::select! {
                             answer = self.call(info.peer, RpcRequest::Propose(requests.clone()), ASK_LIMIT) => answer,
                             _ = replaced => Ok(RpcResponse::Elsewhere { leader: None, masters: Vec::new() }),
                         };
                         match answer {
-                            Ok(RpcResponse::Replies(replies)) if replies.len() == requests.len() => return Ok(replies),
-                            Ok(_) => *lock(&reason) = format!("{} is no longer the leader", info.peer),
+                            Ok(RpcResponse::Replies(replies))
+                                if replies.len() == requests.len() =>
+                            {
+                                return Ok(replies);
+                            }
+                            Ok(_) => {
+                                *lock(&reason) = format!("{} is no longer the leader", info.peer)
+                            }
                             Err(e) => *lock(&reason) = e.to_string(),
                         }
                     }
                     Err(e) => *lock(&reason) = e.to_string(),
                 }
-                let _ = tokio::time::timeout(RETRY_PAUSE, status.wait_for(|now| term_and_leader(now) != seen)).await;
+                let _ = tokio::time::timeout(
+                    RETRY_PAUSE,
+                    status.wait_for(|now| term_and_leader(now) != seen),
+                )
+                .await;
             }
         };
         match tokio::time::timeout(limit, proposing).await {
             Ok(replies) => replies,
-            Err(_) => Err(ClusterError::NoLeader { reason: lock(&reason).clone() }),
+            Err(_) => Err(ClusterError::NoLeader {
+                reason: lock(&reason).clone(),
+            }),
         }
     }
 
     /// [`Link::propose`] for one command; a refusal is an error.
-    pub async fn propose_one(&self, command: Command, limit: Duration) -> Result<Reply, ClusterError> {
+    pub async fn propose_one(
+        &self,
+        command: Command,
+        limit: Duration,
+    ) -> Result<Reply, ClusterError> {
         only(self.propose(vec![command], limit).await?)
     }
 }
@@ -330,7 +449,9 @@ fn only(replies: Vec<Reply>) -> Result<Reply, ClusterError> {
     match replies.into_iter().next() {
         Some(Reply::Refused { kind, message }) => Err(ClusterError::Refused { kind, message }),
         Some(reply) => Ok(reply),
-        None => Err(ClusterError::Raft { reason: "no reply to a command".into() }),
+        None => Err(ClusterError::Raft {
+            reason: "no reply to a command".into(),
+        }),
     }
 }
 
@@ -342,7 +463,9 @@ fn term_and_leader(status: &RaftStatus) -> (u64, Option<NodeId>) {
 /// Whether every other master would return the same error.
 fn is_final(e: &ClusterError) -> bool {
     match e {
-        ClusterError::Refused { kind, .. } => !matches!(kind, Kind::Offline | Kind::Busy | Kind::Timeout | Kind::Bug),
+        ClusterError::Refused { kind, .. } => {
+            !matches!(kind, Kind::Offline | Kind::Busy | Kind::Timeout | Kind::Bug)
+        }
         ClusterError::Net(_)
         | ClusterError::Frame(_)
         | ClusterError::Timeout { .. }

@@ -59,9 +59,13 @@ impl CatalogResponse {
     pub fn downgrade(&mut self) {
         match self {
             CatalogResponse::Get(Some(entry)) => entry.downgrade(),
-            CatalogResponse::List(list) => list.pins.iter_mut().for_each(|pin| pin.entry.downgrade()),
+            CatalogResponse::List(list) => {
+                list.pins.iter_mut().for_each(|pin| pin.entry.downgrade())
+            }
             CatalogResponse::Requests(page) => page.entries.iter_mut().for_each(Entry::downgrade),
-            CatalogResponse::Details(Some(details)) => details.entries.iter_mut().for_each(Entry::downgrade),
+            CatalogResponse::Details(Some(details)) => {
+                details.entries.iter_mut().for_each(Entry::downgrade)
+            }
             _ => {}
         }
     }

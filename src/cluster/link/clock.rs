@@ -41,7 +41,10 @@ pub fn warnings(link: &Link) -> Vec<String> {
     let wrong = |ms: &i64| ms.unsigned_abs() > MAX_SKEW_MS;
     let mut out = Vec::new();
     if wrong(&own) {
-        out.push(format!("this node's clock is {} the cluster's; set it, for example by NTP", describe_offset(own)));
+        out.push(format!(
+            "this node's clock is {} the cluster's; set it, for example by NTP",
+            describe_offset(own)
+        ));
     }
     for (peer, ahead) in masters.iter().filter(|(_, ms)| wrong(ms)) {
         out.push(format!(
@@ -62,16 +65,27 @@ pub fn warnings(link: &Link) -> Vec<String> {
 
 /// Requests a master's time. `None` if the peer is no master or its version does not serve the time; a master that is
 /// still starting is an error.
-pub(crate) async fn request_time(net: &Net, peer: PeerId) -> Result<Option<ClockReading>, ClusterError> {
+pub(crate) async fn request_time(
+    net: &Net,
+    peer: PeerId,
+) -> Result<Option<ClockReading>, ClusterError> {
     let asked = async {
-        let (protocol, mut stream) = net.streams().open(peer, &[PROTOCOL, rpc::PROTOCOL], Class::Control).await?;
+        let (protocol, mut stream) = net
+            .streams()
+            .open(peer, &[PROTOCOL, rpc::PROTOCOL], Class::Control)
+            .await?;
         if protocol != PROTOCOL {
             return Ok(None);
         }
         let reading = frame::read(&mut stream, MAX_BYTES).await?;
-        reading.map(Some).ok_or_else(|| NetError::Closed { peer }.into())
+        reading
+            .map(Some)
+            .ok_or_else(|| NetError::Closed { peer }.into())
     };
-    let late = |_| ClusterError::Timeout { what: format!("the time by the clock of {peer}"), limit: LIMIT };
+    let late = |_| ClusterError::Timeout {
+        what: format!("the time by the clock of {peer}"),
+        limit: LIMIT,
+    };
     tokio::time::timeout(LIMIT, asked).await.map_err(late)?
 }
 
@@ -83,14 +97,23 @@ pub fn accept(net: &Net) -> mpsc::Receiver<Inbound> {
 /// Serves this master's time.
 pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     let limits = PeerLimits::unauthenticated();
-    while let Some(Inbound { peer, mut stream, .. }) = inbound.recv().await {
+    while let Some(Inbound {
+        peer, mut stream, ..
+    }) = inbound.recv().await
+    {
         // Dropping the stream resets it.
-        let Some(permit) = limits.try_acquire(peer, link.is_member(&peer)) else { continue };
+        let Some(permit) = limits.try_acquire(peer, link.is_member(&peer)) else {
+            continue;
+        };
         let own = link.clone();
         link.tasks.spawn("clock", async move {
             let _permit = permit;
             let clock = &own.clock;
-            let reading = ClockReading { clock_ms: clock.own_ms(), cluster_ms: clock.now_ms(), log_ms: own.log_ms() };
+            let reading = ClockReading {
+                clock_ms: clock.own_ms(),
+                cluster_ms: clock.now_ms(),
+                log_ms: own.log_ms(),
+            };
             let telling = async {
                 frame::write(&mut stream, &reading).await?;
                 stream.close().await.map_err(frame::FrameError::Io)
@@ -108,14 +131,24 @@ pub async fn compare(link: Arc<Link>) {
     let mut due: HashMap<PeerId, u64> = HashMap::new();
     let (mut reported, mut rounds) = (Vec::new(), 0u64);
     loop {
-        let masters: Vec<PeerId> = link.masters().iter().map(|m| m.peer).filter(|peer| *peer != link.peer).collect();
+        let masters: Vec<PeerId> = link
+            .masters()
+            .iter()
+            .map(|m| m.peer)
+            .filter(|peer| *peer != link.peer)
+            .collect();
         due.retain(|peer, _| masters.contains(peer));
         link.clock.clocks().watch(own, masters.iter().copied());
         let now = boot_ms();
         // `connections` dials masters that are not connected.
         let net = &link.net;
-        let ready = |peer: &PeerId| due.get(peer).is_none_or(|at| *at <= now) && net.peers().is_connected(peer);
-        let asked = masters.into_iter().filter(ready).map(|peer| async move { (peer, request_time(net, peer).await) });
+        let ready = |peer: &PeerId| {
+            due.get(peer).is_none_or(|at| *at <= now) && net.peers().is_connected(peer)
+        };
+        let asked = masters
+            .into_iter()
+            .filter(ready)
+            .map(|peer| async move { (peer, request_time(net, peer).await) });
         let answers = futures::future::join_all(asked).await;
         for (peer, answer) in answers {
             let again = match answer {
@@ -129,7 +162,11 @@ pub async fn compare(link: Arc<Link>) {
                 }
                 Err(e) => {
                     tracing::debug!(%peer, "a master did not send its time: {e}");
-                    if link.clock.clocks().settled() { REPEAT_MS.3 } else { 0 }
+                    if link.clock.clocks().settled() {
+                        REPEAT_MS.3
+                    } else {
+                        0
+                    }
                 }
             };
             due.insert(peer, boot_ms() + again);
@@ -144,7 +181,11 @@ pub async fn compare(link: Arc<Link>) {
             reported = wrong;
         }
         rounds += 1;
-        let wait = if rounds > EAGER_ROUNDS || link.clock.clocks().settled() { INTERVALS.1 } else { INTERVALS.0 };
+        let wait = if rounds > EAGER_ROUNDS || link.clock.clocks().settled() {
+            INTERVALS.1
+        } else {
+            INTERVALS.0
+        };
         tokio::time::sleep(wait).await;
     }
 }

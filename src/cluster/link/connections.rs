@@ -18,7 +18,10 @@ use crate::cluster::model::{ClusterError, MasterInfo};
 /// How often connections are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Between attempts to dial the same master.
-const REDIAL: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
+const REDIAL: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(15),
+};
 /// The interval of a master's heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const HEARTBEAT_LIMIT: Duration = Duration::from_millis(2_500);
@@ -27,7 +30,10 @@ const LATE_HEARTBEAT: Duration = Duration::from_secs(10);
 /// How often other members refresh the masters' addresses and their certificate while all masters are connected.
 const REFRESH_MS: u64 = 600_000;
 /// The same while a master is unreachable: it may have a new address, or never return.
-const REFRESH_BACKOFF: Backoff = Backoff { base: Duration::from_secs(3), max: Duration::from_millis(REFRESH_MS) };
+const REFRESH_BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(3),
+    max: Duration::from_millis(REFRESH_MS),
+};
 /// The shortest interval between updates of the masters' addresses from the log.
 const UPDATE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -75,7 +81,11 @@ pub async fn dial_masters(link: Arc<Link>) {
                 let mut dials = lock(&dials);
                 let dial = dials.entry(peer).or_default();
                 dial.under_way = false;
-                dial.failures = if reached.is_ok() { 0 } else { dial.failures.saturating_add(1) };
+                dial.failures = if reached.is_ok() {
+                    0
+                } else {
+                    dial.failures.saturating_add(1)
+                };
                 let wait = REDIAL.wait(dial.failures, random::fraction());
                 dial.next_ms = boot_ms() + wait.as_millis() as u64;
             });
@@ -84,7 +94,10 @@ pub async fn dial_masters(link: Arc<Link>) {
 }
 
 pub(crate) fn hello(link: &Link) -> RpcRequest {
-    RpcRequest::Hello { addrs: link.own_addrs(), storage_id: link.repo.storage_id() }
+    RpcRequest::Hello {
+        addrs: link.own_addrs(),
+        storage_id: link.repo.storage_id(),
+    }
 }
 
 /// Schedules the next refresh of the masters' addresses.
@@ -103,7 +116,9 @@ impl Refresh {
         if self.away != away {
             (self.away, self.asked) = (away, 0);
             if !self.away.is_empty() {
-                self.next_ms = self.next_ms.min(self.last_ms + REFRESH_BACKOFF.base.as_millis() as u64);
+                self.next_ms = self
+                    .next_ms
+                    .min(self.last_ms + REFRESH_BACKOFF.base.as_millis() as u64);
             }
         }
         now_ms >= self.next_ms
@@ -112,7 +127,11 @@ impl Refresh {
     /// Schedules the next refresh after a successful one.
     fn done(&mut self, now_ms: u64, jitter: f64) {
         self.asked = self.asked.saturating_add(1);
-        let wait = if self.away.is_empty() { REFRESH_BACKOFF.max } else { REFRESH_BACKOFF.wait(self.asked, jitter) };
+        let wait = if self.away.is_empty() {
+            REFRESH_BACKOFF.max
+        } else {
+            REFRESH_BACKOFF.wait(self.asked, jitter)
+        };
         (self.last_ms, self.next_ms) = (now_ms, now_ms + wait.as_millis() as u64);
     }
 }
@@ -124,13 +143,26 @@ pub async fn refresh(link: Arc<Link>) {
     loop {
         look.tick().await;
         let masters = link.masters().into_iter().map(|m| m.peer);
-        if !refresh.due(masters.filter(|peer| !link.net.peers().is_connected(peer)).collect(), boot_ms()) {
+        if !refresh.due(
+            masters
+                .filter(|peer| !link.net.peers().is_connected(peer))
+                .collect(),
+            boot_ms(),
+        ) {
             continue;
         }
         // Connected masters only: `dial_masters` dials the others.
-        for peer in link.candidates(None).into_iter().filter(|p| link.net.peers().is_connected(p)) {
+        for peer in link
+            .candidates(None)
+            .into_iter()
+            .filter(|p| link.net.peers().is_connected(p))
+        {
             match link.call(peer, hello(&link), HEARTBEAT_LIMIT).await {
-                Ok(RpcResponse::Hello { leader, masters, certificate }) => {
+                Ok(RpcResponse::Hello {
+                    leader,
+                    masters,
+                    certificate,
+                }) => {
                     link.learn_masters(peer, masters);
                     link.set_leader(leader);
                     if let Some(Err(e)) = certificate.map(|c| link.renew(*c)) {
@@ -148,8 +180,14 @@ pub async fn refresh(link: Arc<Link>) {
 
 /// Greets the known masters until one accepts it. A refusal may end the membership, see [`Link::note_removal`].
 pub async fn call_all_masters(link: &Link) {
-    let calls = link.candidates(None).into_iter().map(|peer| link.call(peer, hello(link), HEARTBEAT_LIMIT));
-    calls.collect::<FuturesUnordered<_>>().any(|response| std::future::ready(response.is_ok())).await;
+    let calls = link
+        .candidates(None)
+        .into_iter()
+        .map(|peer| link.call(peer, hello(link), HEARTBEAT_LIMIT));
+    calls
+        .collect::<FuturesUnordered<_>>()
+        .any(|response| std::future::ready(response.is_ok()))
+        .await;
 }
 
 /// Unreachable masters: consecutive failures, and when the next heartbeat may be sent.
@@ -160,7 +198,9 @@ struct Unreachable {
 
 impl Unreachable {
     fn may_try(&self, peer: &PeerId, now_ms: u64) -> bool {
-        self.peers.get(peer).is_none_or(|(_, next_ms)| *next_ms <= now_ms)
+        self.peers
+            .get(peer)
+            .is_none_or(|(_, next_ms)| *next_ms <= now_ms)
     }
 
     fn tried(&mut self, peer: PeerId, reached: bool, now_ms: u64, jitter: f64) {
@@ -186,9 +226,15 @@ impl Unreachable {
         });
         let answer = match tokio::time::timeout(HEARTBEAT_LIMIT, response).await {
             Ok(answer) => answer.ok()?,
-            Err(_) => Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit: HEARTBEAT_LIMIT }),
+            Err(_) => Err(ClusterError::Timeout {
+                what: format!("an answer of {peer}"),
+                limit: HEARTBEAT_LIMIT,
+            }),
         };
-        let reached = !matches!(answer, Err(ClusterError::Net(_) | ClusterError::Timeout { .. }));
+        let reached = !matches!(
+            answer,
+            Err(ClusterError::Net(_) | ClusterError::Timeout { .. })
+        );
         self.tried(peer, reached, boot_ms(), random::fraction());
         Some(answer)
     }
@@ -204,30 +250,45 @@ pub async fn heartbeats(link: Arc<Link>) {
     let mut unreachable = Unreachable::default();
     loop {
         beat.tick().await;
-        link.masters().iter().for_each(|master| link.learn_own_addr(&master.peer));
+        link.masters()
+            .iter()
+            .for_each(|master| link.learn_own_addr(&master.peer));
         // A master whose Raft has stopped must not count as alive.
         if status.borrow().is_leader || status.borrow().stopped.is_some() {
             continue;
         }
         let candidates = link.candidates(None);
         // Removed masters need no backoff.
-        unreachable.peers.retain(|peer, _| candidates.contains(peer));
-        let mut next = leader_hint.take().into_iter().chain(candidates).collect::<Vec<_>>();
+        unreachable
+            .peers
+            .retain(|peer, _| candidates.contains(peer));
+        let mut next = leader_hint
+            .take()
+            .into_iter()
+            .chain(candidates)
+            .collect::<Vec<_>>();
         next.dedup();
         for peer in next {
-            let Some(answer) = unreachable.send_heartbeat(&link, peer).await else { continue };
+            let Some(answer) = unreachable.send_heartbeat(&link, peer).await else {
+                continue;
+            };
             match answer {
                 Ok(RpcResponse::Hello { .. }) => {
                     leader_hint = Some(peer);
                     break;
                 }
                 // A redirect to the leader, which is the first candidate of the next round.
-                Ok(RpcResponse::Elsewhere { leader: Some(leader), masters }) if leader != link.peer => {
+                Ok(RpcResponse::Elsewhere {
+                    leader: Some(leader),
+                    masters,
+                }) if leader != link.peer => {
                     // Later this node's own log has the address.
                     if let Some(info) = masters.into_iter().find(|m| m.peer == leader) {
                         link.net.peers().add_address(leader, info.addrs);
                     }
-                    if let Some(Ok(RpcResponse::Hello { .. })) = unreachable.send_heartbeat(&link, leader).await {
+                    if let Some(Ok(RpcResponse::Hello { .. })) =
+                        unreachable.send_heartbeat(&link, leader).await
+                    {
                         leader_hint = Some(leader);
                         break;
                     }
@@ -247,7 +308,12 @@ pub async fn save_addresses(link: Arc<Link>) {
     loop {
         let group: Vec<(NodeId, MasterInfo)> = {
             let status = status.borrow_and_update();
-            status.voters.iter().chain(&status.learners).cloned().collect()
+            status
+                .voters
+                .iter()
+                .chain(&status.learners)
+                .cloned()
+                .collect()
         };
         // A removed master may stay in the Raft membership for a while.
         let removed = |node: &NodeId| side.raft.state().is_removed(*node).unwrap_or(false);
@@ -255,7 +321,13 @@ pub async fn save_addresses(link: Arc<Link>) {
         // A membership from before this master's own is older than the list that it got with its admission.
         has_joined |= group.iter().any(|(node, _)| Some(*node) == link.node);
         if has_joined {
-            link.update_masters(group.into_iter().filter(|(node, _)| !removed(node)).map(|(_, info)| info).collect());
+            link.update_masters(
+                group
+                    .into_iter()
+                    .filter(|(node, _)| !removed(node))
+                    .map(|(_, info)| info)
+                    .collect(),
+            );
         }
 
         // The status changes with every entry.
@@ -274,7 +346,10 @@ mod tests {
 
     /// How often `ask` returns true when it is called every second of the hour `hour`.
     fn in_hour(hour: u64, mut ask: impl FnMut(u64) -> bool) -> usize {
-        (0..HOUR_MS).step_by(1_000).filter(|now| ask(hour * HOUR_MS + now)).count()
+        (0..HOUR_MS)
+            .step_by(1_000)
+            .filter(|now| ask(hour * HOUR_MS + now))
+            .count()
     }
 
     #[test]
@@ -291,7 +366,10 @@ mod tests {
         };
         assert_eq!(asked(1, &[]), 6);
         let while_gone = asked(2, &[gone]);
-        assert!((8..=16).contains(&while_gone), "{while_gone} times in an hour");
+        assert!(
+            (8..=16).contains(&while_gone),
+            "{while_gone} times in an hour"
+        );
         assert!(asked(3, &[gone]) <= 7);
         // Another unreachable master resets the backoff; without any, the interval is the normal one.
         assert!(asked(4, &[gone, other]) > 8);

@@ -32,7 +32,11 @@ impl Elections {
     /// Waits until a master other than `former` is elected. Cancel-safe.
     pub async fn successor(&mut self, former: PeerId) -> PeerId {
         while self.0.changed().await.is_ok() {
-            if let Some(leader) = self.0.borrow_and_update().filter(|leader| *leader != former) {
+            if let Some(leader) = self
+                .0
+                .borrow_and_update()
+                .filter(|leader| *leader != former)
+            {
                 return leader;
             }
         }
@@ -57,15 +61,22 @@ pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Opti
 pub async fn inquire(link: Arc<Link>) {
     let mut overdue = link.overdue.subscribe();
     while overdue.changed().await.is_ok() {
-        let Some(silent) = *overdue.borrow_and_update() else { continue };
+        let Some(silent) = *overdue.borrow_and_update() else {
+            continue;
+        };
         let (mut elections, pause) = (link.elections(), tokio::time::sleep(OVERDUE));
         let inquiry = async {
             let (from, leader) = other_leader(&link, silent).await?;
             // A master that is alive answers its calls itself, and may know better than one that is cut off.
             let of_silent = link.call_member(silent, hello(&link), OVERDUE);
             // A master without a majority keeps naming the dead leader, which would restart every call for ever.
-            let leader_answers =
-                async { leader == from || link.call_member(leader, hello(&link), CALL_LIMIT).await.is_ok() };
+            let leader_answers = async {
+                leader == from
+                    || link
+                        .call_member(leader, hello(&link), CALL_LIMIT)
+                        .await
+                        .is_ok()
+            };
             let (of_silent, leader_answers) = tokio::join!(of_silent, leader_answers);
             (of_silent.is_err() && leader_answers).then_some((from, leader))
         };
@@ -83,12 +94,23 @@ pub async fn inquire(link: Arc<Link>) {
 
 /// The first master that names a leader other than `silent`, and that leader.
 async fn other_leader(link: &Link, silent: PeerId) -> Option<(PeerId, PeerId)> {
-    let ask = |master| async move { (master, link.call_member(master, hello(link), CALL_LIMIT).await) };
-    let others = link.candidates(None).into_iter().filter(|master| *master != silent);
+    let ask = |master| async move {
+        (
+            master,
+            link.call_member(master, hello(link), CALL_LIMIT).await,
+        )
+    };
+    let others = link
+        .candidates(None)
+        .into_iter()
+        .filter(|master| *master != silent);
     let mut responses: FuturesUnordered<_> = others.map(ask).collect();
     while let Some((master, response)) = responses.next().await {
         match response {
-            Ok(RpcResponse::Hello { leader: Some(leader), .. }) if leader != silent => return Some((master, leader)),
+            Ok(RpcResponse::Hello {
+                leader: Some(leader),
+                ..
+            }) if leader != silent => return Some((master, leader)),
             _ => {}
         }
     }
@@ -119,9 +141,14 @@ async fn notify_members(link: &Link, leader: PeerId) {
     members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
     let tell = |peer| async move {
-        if let Err(error) = link.call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT).await {
+        if let Err(error) = link
+            .call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT)
+            .await
+        {
             tracing::debug!(%peer, %error, "a member was not notified of the new leader");
         }
     };
-    stream::iter(members).for_each_concurrent(PARALLEL, |member| tell(member.peer)).await;
+    stream::iter(members)
+        .for_each_concurrent(PARALLEL, |member| tell(member.peer))
+        .await;
 }

@@ -61,7 +61,9 @@ impl HoldsRequest {
                 | Self::Shown(..)
                 | Self::ShownAbove(_)
                 | Self::Account { .. }
-                | Self::Parts(PartsRequest::Limits(_) | PartsRequest::Plan(_) | PartsRequest::Locate(_))
+                | Self::Parts(
+                    PartsRequest::Limits(_) | PartsRequest::Plan(_) | PartsRequest::Locate(_)
+                )
         )
     }
 }

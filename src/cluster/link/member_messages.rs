@@ -31,7 +31,10 @@ pub enum MembersRequest {
 impl MembersRequest {
     /// Whether protocol 1.3.0 lacks the request.
     pub(super) fn needs_1_4(&self) -> bool {
-        matches!(self, Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_))
+        matches!(
+            self,
+            Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_)
+        )
     }
 }
 

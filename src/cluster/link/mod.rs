@@ -69,9 +69,20 @@ pub type Response = Result<RpcResponse, ClusterError>;
 /// Answers the calls to this member, its own too. `level` is the highest feature level of the caller's build.
 pub trait Handler: Send + Sync {
     /// Answers a member whose certificate was verified.
-    fn answer<'a>(&'a self, from: &'a Certificate, level: u32, request: RpcRequest) -> BoxFuture<'a, Response>;
+    fn answer<'a>(
+        &'a self,
+        from: &'a Certificate,
+        level: u32,
+        request: RpcRequest,
+    ) -> BoxFuture<'a, Response>;
     /// Answers a joining node, which proves its token on the stream.
-    fn join<'a>(&'a self, peer: PeerId, level: u32, join: JoinRequest, on: &'a mut Stream) -> BoxFuture<'a, Response>;
+    fn join<'a>(
+        &'a self,
+        peer: PeerId,
+        level: u32,
+        join: JoinRequest,
+        on: &'a mut Stream,
+    ) -> BoxFuture<'a, Response>;
     /// Proposes requests, if this member leads.
     fn propose(&self, requests: Vec<Request>) -> BoxFuture<'_, Result<Vec<Reply>, ProposeError>>;
 }
@@ -132,8 +143,19 @@ pub struct Link {
 
 impl Link {
     /// Creates the link and protects connections to the saved masters.
-    pub(crate) fn new(parts: &Dependencies, tasks: Tasks, file: MemberFile, master: Option<Master>) -> Arc<Self> {
-        let Dependencies { repo, net, metrics, clock, .. } = parts.clone();
+    pub(crate) fn new(
+        parts: &Dependencies,
+        tasks: Tasks,
+        file: MemberFile,
+        master: Option<Master>,
+    ) -> Arc<Self> {
+        let Dependencies {
+            repo,
+            net,
+            metrics,
+            clock,
+            ..
+        } = parts.clone();
         let link = Link {
             handler: OnceLock::new(),
             peer: net.local_peer(),
@@ -168,22 +190,35 @@ impl Link {
 
     /// The state of a master; on other members an error that lists the masters.
     pub fn master(&self, what: &'static str) -> Result<&Master, ClusterError> {
-        self.master.as_ref().ok_or_else(|| ClusterError::NeedsMaster { what, masters: self.describe_masters() })
+        self.master
+            .as_ref()
+            .ok_or_else(|| ClusterError::NeedsMaster {
+                what,
+                masters: self.describe_masters(),
+            })
     }
 
     fn describe_masters(&self) -> String {
         let all: Vec<String> = self.masters().iter().map(describe).collect();
-        if all.is_empty() { "none is known".into() } else { all.join(", ") }
+        if all.is_empty() {
+            "none is known".into()
+        } else {
+            all.join(", ")
+        }
     }
 
     /// Whether `peer` is a member in the applied state, which only masters have.
     pub fn is_member(&self, peer: &PeerId) -> bool {
-        self.master.as_ref().is_some_and(|side| side.raft.state().is_member(peer))
+        self.master
+            .as_ref()
+            .is_some_and(|side| side.raft.state().is_member(peer))
     }
 
     /// On a master, records the holder of a verified certificate for the roster.
     pub fn note_member(&self, certificate: &Certificate) {
-        if let (Some(_), Role::Leecher, Some(expires_ms)) = (&self.master, certificate.role, certificate.expires_ms) {
+        if let (Some(_), Role::Leecher, Some(expires_ms)) =
+            (&self.master, certificate.role, certificate.expires_ms)
+        {
             self.leechers.note(certificate.peer, expires_ms);
         }
     }
@@ -279,17 +314,27 @@ impl Link {
     }
 
     fn handler(&self) -> Result<Arc<dyn Handler>, ClusterError> {
-        self.handler.get().and_then(Weak::upgrade).ok_or(ClusterError::Stopped)
+        self.handler
+            .get()
+            .and_then(Weak::upgrade)
+            .ok_or(ClusterError::Stopped)
     }
 
     /// The response that sends a caller on to the leader.
     pub fn redirect(&self) -> RpcResponse {
-        RpcResponse::Elsewhere { leader: self.leader(), masters: self.masters() }
+        RpcResponse::Elsewhere {
+            leader: self.leader(),
+            masters: self.masters(),
+        }
     }
 
     /// Whether the applied state has the maximum number of members.
     pub fn is_full(&self) -> bool {
-        let members = self.master.as_ref().and_then(|side| side.raft.state().meta().ok()).map_or(0, |m| m.members);
+        let members = self
+            .master
+            .as_ref()
+            .and_then(|side| side.raft.state().meta().ok())
+            .map_or(0, |m| m.members);
         members >= MAX_MEMBERS
     }
 
@@ -302,7 +347,10 @@ impl Link {
     pub fn renew(&self, certificate: Certificate) -> Result<(), ClusterError> {
         certificate.verify_shown_by(self.peer, &self.cluster, self.clock.now_ms())?;
         let mut file = lock(&self.file);
-        if !self.removed.is_cancelled() && certificate.role == self.role && certificate.node == self.node {
+        if !self.removed.is_cancelled()
+            && certificate.role == self.role
+            && certificate.node == self.node
+        {
             file.certificate = certificate;
             member_file::save(self.repo.dir(), &file)?;
         }
@@ -358,7 +406,12 @@ impl Link {
             if masters.is_empty() || file.masters == masters || self.removed.is_cancelled() {
                 return;
             }
-            gone = file.masters.iter().map(|m| m.peer).filter(|p| !masters.iter().any(|m| m.peer == *p)).collect();
+            gone = file
+                .masters
+                .iter()
+                .map(|m| m.peer)
+                .filter(|p| !masters.iter().any(|m| m.peer == *p))
+                .collect();
             file.masters = masters.clone();
             if let Err(e) = member_file::save(self.repo.dir(), &file) {
                 tracing::warn!("the masters' addresses cannot be saved: {e}");
@@ -367,7 +420,8 @@ impl Link {
         for info in &masters {
             self.protect_connection(info);
         }
-        gone.iter().for_each(|peer| self.net.peers().unprotect(*peer, HUB));
+        gone.iter()
+            .for_each(|peer| self.net.peers().unprotect(*peer, HUB));
         self.masters_changed.send_modify(|n| *n += 1);
     }
 
@@ -391,8 +445,14 @@ impl Link {
     /// Takes the word of `from` that `leader` was elected, if both are known masters.
     pub fn note_election(&self, from: PeerId, leader: PeerId) {
         let masters = self.masters();
-        if [from, leader].iter().all(|peer| masters.iter().any(|master| master.peer == *peer)) {
-            if let Some(former) = lock(&self.leader).replace(leader).filter(|former| *former != leader) {
+        if [from, leader]
+            .iter()
+            .all(|peer| masters.iter().any(|master| master.peer == *peer))
+        {
+            if let Some(former) = lock(&self.leader)
+                .replace(leader)
+                .filter(|former| *former != leader)
+            {
                 *lock(&self.former_leader) = Some(former);
             }
             self.elected.send_replace(Some(leader));
@@ -401,7 +461,10 @@ impl Link {
 
     /// Watches the elections from now on.
     pub fn elections(&self) -> Elections {
-        let mut leader = self.master.as_ref().map_or_else(|| self.elected.subscribe(), |side| side.raft.watch_leader());
+        let mut leader = self
+            .master
+            .as_ref()
+            .map_or_else(|| self.elected.subscribe(), |side| side.raft.watch_leader());
         leader.mark_unchanged();
         Elections(leader)
     }
@@ -409,7 +472,13 @@ impl Link {
     /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<PeerId> {
         match &self.master {
-            Some(side) => side.raft.watch().borrow().leader_info.as_ref().map(|info| info.peer),
+            Some(side) => side
+                .raft
+                .watch()
+                .borrow()
+                .leader_info
+                .as_ref()
+                .map(|info| info.peer),
             None => *lock(&self.leader),
         }
     }
@@ -429,9 +498,17 @@ mod tests {
 
     #[test]
     fn a_master_is_named_by_a_loopback_address_only_if_it_has_no_other() {
-        let (peer, loopback, other) = (PeerId::random(), "/ip4/127.0.0.1/tcp/4001", "/ip4/192.0.2.1/tcp/4001");
-        let named =
-            |addrs: &[&str]| describe(&MasterInfo { peer, addrs: addrs.iter().map(|a| a.parse().unwrap()).collect() });
+        let (peer, loopback, other) = (
+            PeerId::random(),
+            "/ip4/127.0.0.1/tcp/4001",
+            "/ip4/192.0.2.1/tcp/4001",
+        );
+        let named = |addrs: &[&str]| {
+            describe(&MasterInfo {
+                peer,
+                addrs: addrs.iter().map(|a| a.parse().unwrap()).collect(),
+            })
+        };
         assert_eq!(named(&[loopback, other]), format!("{other}/p2p/{peer}"));
         assert_eq!(named(&[loopback]), format!("{loopback}/p2p/{peer}"));
         assert_eq!(named(&[]), peer.to_string());

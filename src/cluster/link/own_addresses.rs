@@ -30,7 +30,13 @@ impl OuterAddresses {
 
     /// The node's NAT addresses, at most half of [`MAX_ADDRS`], followed by its own.
     pub(crate) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
-        let outer: Vec<_> = self.0.iter().rev().flat_map(|ip| translated(&own, *ip)).take(MAX_ADDRS / 2).collect();
+        let outer: Vec<_> = self
+            .0
+            .iter()
+            .rev()
+            .flat_map(|ip| translated(&own, *ip))
+            .take(MAX_ADDRS / 2)
+            .collect();
         own.truncate(MAX_ADDRS - outer.len());
         [outer, own].concat()
     }
@@ -43,7 +49,10 @@ mod tests {
     #[test]
     fn only_the_address_of_a_nat_is_added_and_the_list_is_stable() {
         let at = |ip: &str| format!("/ip4/{ip}/tcp/4001").parse::<Multiaddr>().unwrap();
-        let (own, mut outer) = (vec![at("127.0.0.1"), at("10.0.0.2")], OuterAddresses::default());
+        let (own, mut outer) = (
+            vec![at("127.0.0.1"), at("10.0.0.2")],
+            OuterAddresses::default(),
+        );
         let mut seen = |ip: &str| {
             outer.add(ip.parse().unwrap(), &own);
             let all = outer.with(own.clone());
@@ -52,7 +61,12 @@ mod tests {
         for ip in ["10.0.0.2", "127.0.0.2", "2001:db8::1"] {
             assert_eq!(seen(ip), [], "{ip}");
         }
-        let [first, second, third, fourth] = ["198.51.100.1", "192.168.0.1", "198.51.100.3", "198.51.100.4"];
+        let [first, second, third, fourth] = [
+            "198.51.100.1",
+            "192.168.0.1",
+            "198.51.100.3",
+            "198.51.100.4",
+        ];
         assert_eq!(seen(first), [at(first)]);
         for ip in [second, first, "10.0.0.2", second] {
             assert_eq!(seen(ip), [second, first].map(at));

@@ -71,10 +71,14 @@ impl ReplicaReport {
     /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
     /// are listed.
     pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
-        if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open {
+        if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open
+        {
             return Some(u64::MAX);
         }
-        let at = self.unlisted.binary_search_by_key(&group, |unlisted| unlisted.group).ok()?;
+        let at = self
+            .unlisted
+            .binary_search_by_key(&group, |unlisted| unlisted.group)
+            .ok()?;
         Some(self.unlisted[at].version)
     }
 }
@@ -129,7 +133,11 @@ pub struct PinStatus {
 impl PinStatus {
     /// Whether the root that this one replaces can go: it has its target of copies, as far as holders can be reached.
     pub(crate) fn can_replace(&self) -> bool {
-        let reachable = self.replicas.iter().filter(|replica| replica.state != "away").count();
+        let reachable = self
+            .replicas
+            .iter()
+            .filter(|replica| replica.state != "away")
+            .count();
         self.complete() >= reachable.min(self.target as usize).max(self.min as usize)
     }
 
@@ -137,7 +145,11 @@ impl PinStatus {
     pub(crate) fn has_all_copies(&self) -> bool {
         // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
         let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
-        let possible = if is_placed { self.replicas.len() } else { usize::MAX };
+        let possible = if is_placed {
+            self.replicas.len()
+        } else {
+            usize::MAX
+        };
         self.complete() >= possible.min(self.target as usize).max(1)
     }
 
@@ -152,12 +164,19 @@ impl PinStatus {
 
     /// The members that have a complete copy and can be reached.
     pub(crate) fn holders(&self) -> Vec<PeerId> {
-        self.replicas.iter().filter(|replica| replica.state == "pinned").map(|replica| replica.peer).collect()
+        self.replicas
+            .iter()
+            .filter(|replica| replica.state == "pinned")
+            .map(|replica| replica.peer)
+            .collect()
     }
 
     /// The number of complete copies on members that can be reached.
     pub fn complete(&self) -> usize {
-        self.replicas.iter().filter(|replica| replica.state == "pinned").count()
+        self.replicas
+            .iter()
+            .filter(|replica| replica.state == "pinned")
+            .count()
     }
 }
 
@@ -195,7 +214,14 @@ pub enum PinState {
 
 impl PinState {
     /// The names of all states.
-    pub(crate) const NAMES: &[&str] = &["pinned", "under-replicated", "unavailable", "queued", "copying", "failed"];
+    pub(crate) const NAMES: &[&str] = &[
+        "pinned",
+        "under-replicated",
+        "unavailable",
+        "queued",
+        "copying",
+        "failed",
+    ];
 
     pub(crate) fn matches(self, status: &PinStatus) -> bool {
         let any = |state| status.replicas.iter().any(|copy| copy.state == state);
@@ -225,7 +251,11 @@ pub enum CopiesRequest {
     /// To the leader, which answers `Done`: the caller's S3 tier fails.
     TierProblem(String),
     /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
-    List { state: PinState, leaving: Option<NodeId>, after: Option<PinId> },
+    List {
+        state: PinState,
+        leaving: Option<NodeId>,
+        after: Option<PinId>,
+    },
 }
 
 /// The response to the [`CopiesRequest`] of the same name.

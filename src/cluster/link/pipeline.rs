@@ -55,8 +55,17 @@ pub struct Opening {
 /// Whether a request may be pipelined: these are frequent, and small in both directions.
 pub fn carries(request: &RpcRequest) -> bool {
     match request {
-        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Run { .. } | RpcRequest::Batch(_) => true,
-        RpcRequest::Propose(requests) => matches!(requests[..], [Request { command: Command::Submit { .. }, .. }]),
+        RpcRequest::Submit(_)
+        | RpcRequest::Outcome { .. }
+        | RpcRequest::Run { .. }
+        | RpcRequest::Batch(_) => true,
+        RpcRequest::Propose(requests) => matches!(
+            requests[..],
+            [Request {
+                command: Command::Submit { .. },
+                ..
+            }]
+        ),
         _ => false,
     }
 }
@@ -93,7 +102,10 @@ impl Pipelines {
             Err(_) => {
                 // The connection may be dead: later calls open another stream.
                 lock(&self.0).retain(|_, open| !open.same_channel(&queue));
-                Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit })
+                Err(ClusterError::Timeout {
+                    what: format!("an answer of {peer}"),
+                    limit,
+                })
             }
         }
     }
@@ -105,7 +117,13 @@ impl Pipelines {
         open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
         let start = || {
             let (queue, calls) = mpsc::channel(QUEUE);
-            let (net, opening) = (link.net.clone(), Opening { level: FEATURE_LEVEL, certificate: link.certificate() });
+            let (net, opening) = (
+                link.net.clone(),
+                Opening {
+                    level: FEATURE_LEVEL,
+                    certificate: link.certificate(),
+                },
+            );
             link.tasks.spawn("pipelined calls", async move {
                 if let Err(error) = drive(net, peer, opening, calls).await {
                     tracing::debug!(%peer, %error, "the stream of pipelined calls ended");
@@ -141,18 +159,21 @@ async fn drive(
     let (reader, mut writer) = stream.split();
     let (waiting, mut next) = (Mutex::new(HashMap::<u64, Responder>::new()), 0u64);
     let calls = tokio_stream::StreamExt::timeout(ReceiverStream::new(calls), IDLE);
-    let requests = tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
-        next += 1;
-        lock(&waiting).insert(next, responder);
-        (next, request)
-    });
-    let receiving = frame::read_all(reader, MAX_ANSWER_BYTES).try_for_each(|(number, response): (u64, RpcResponse)| {
-        if let Some(responder) = lock(&waiting).remove(&number) {
-            // The caller may have given up.
-            let _ = responder.send(Some(response));
-        }
-        std::future::ready(Ok(()))
-    });
+    let requests =
+        tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
+            next += 1;
+            lock(&waiting).insert(next, responder);
+            (next, request)
+        });
+    let receiving = frame::read_all(reader, MAX_ANSWER_BYTES).try_for_each(
+        |(number, response): (u64, RpcResponse)| {
+            if let Some(responder) = lock(&waiting).remove(&number) {
+                // The caller may have given up.
+                let _ = responder.send(Some(response));
+            }
+            std::future::ready(Ok(()))
+        },
+    );
     tokio::select! {
         sent = frame::write_all(&mut writer, requests) => Ok(sent?),
         received = receiving => Ok(received?),
@@ -161,12 +182,20 @@ async fn drive(
 
 /// Serves pipelined calls until the node stops.
 pub async fn serve(link: Arc<Link>) {
-    let mut inbound = link.net.streams().accept(&[PROTOCOL], Class::Control, QUEUE);
+    let mut inbound = link
+        .net
+        .streams()
+        .accept(&[PROTOCOL], Class::Control, QUEUE);
     let unauthenticated = PeerLimits::unauthenticated();
-    let (streams, calls) = (PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1), PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1));
+    let (streams, calls) = (
+        PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1),
+        PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1),
+    );
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
-        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else { continue };
+        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
+            continue;
+        };
         let (own, streams, calls) = (link.clone(), streams.clone(), calls.clone());
         link.tasks.spawn("pipelined calls", async move {
             if let Err(error) = serve_stream(&own, peer, stream, permit, &streams, &calls).await {
@@ -184,11 +213,19 @@ async fn serve_stream(
     streams: &Arc<PeerLimits>,
     calls: &Arc<PeerLimits>,
 ) -> Result<(), ClusterError> {
-    let Ok(opening) = timeout(OPENING_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES)).await else { return Ok(()) };
-    let Some(Opening { level, certificate }) = opening? else { return Ok(()) };
+    let Ok(opening) = timeout(OPENING_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES)).await
+    else {
+        return Ok(());
+    };
+    let Some(Opening { level, certificate }) = opening? else {
+        return Ok(());
+    };
     if let Err(error) = certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms()) {
         // The first request learns the reason.
-        let refusal = (1u64, RpcResponse::Error(ClusterError::from(error).to_wire()));
+        let refusal = (
+            1u64,
+            RpcResponse::Error(ClusterError::from(error).to_wire()),
+        );
         let refusing = async {
             frame::read_bytes(&mut stream, MAX_FRAME_BYTES).await?;
             frame::write(&mut stream, &refusal).await
@@ -196,19 +233,37 @@ async fn serve_stream(
         return Ok(timeout(OPENING_LIMIT, refusing).await.unwrap_or(Ok(()))?);
     }
     let (is_member, from) = (link.is_member(&peer), &certificate);
-    let Some(_stream) = streams.try_acquire(peer, is_member) else { return Ok(()) };
+    let Some(_stream) = streams.try_acquire(peer, is_member) else {
+        return Ok(());
+    };
     drop(unauthenticated);
     let answer = |(number, request): (u64, RpcRequest)| async move {
         link.metrics.called(request.name());
-        let refused = |kind, message: &str| Err(ClusterError::Refused { kind, message: message.into() });
-        let count = if let RpcRequest::Batch(batch) = &request { batch.count() } else { 1 };
-        let permits: Option<Vec<Permit>> = (0..count).map(|_| calls.try_acquire(peer, is_member)).collect();
+        let refused = |kind, message: &str| {
+            Err(ClusterError::Refused {
+                kind,
+                message: message.into(),
+            })
+        };
+        let count = if let RpcRequest::Batch(batch) = &request {
+            batch.count()
+        } else {
+            1
+        };
+        let permits: Option<Vec<Permit>> = (0..count)
+            .map(|_| calls.try_acquire(peer, is_member))
+            .collect();
         let response = match permits {
-            _ if !carries(&request) => refused(Kind::Invalid, "this request needs a stream of its own"),
+            _ if !carries(&request) => {
+                refused(Kind::Invalid, "this request needs a stream of its own")
+            }
             None => refused(Kind::Busy, "too many callers wait here; ask again"),
             Some(_call) => async { link.handler()?.answer(from, level, request).await }.await,
         };
-        (number, response.unwrap_or_else(|error| RpcResponse::Error(error.to_wire())))
+        (
+            number,
+            response.unwrap_or_else(|error| RpcResponse::Error(error.to_wire())),
+        )
     };
     let ((reader, mut writer), (respond, responses)) = (stream.split(), mpsc::channel(QUEUE));
     let answering = async {

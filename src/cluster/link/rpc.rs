@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::batch_messages::{BatchRequest, BatchResponse};
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::hold_messages::{self, HoldsRequest, HoldsResponse};
-use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
+use super::pin_messages::{
+    CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport,
+};
 use super::registry_messages::{RegistryPage, RegistryRequest};
 use super::rollout_messages::{self, RolloutRequest, RolloutResponse};
 use super::space_messages::{SpaceRequest, SpaceResponse};
@@ -15,7 +17,8 @@ use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
 use crate::cluster::local::member_values::MemberValues;
 use crate::cluster::model::{
-    Certificate, ClusterError, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, Token,
+    Certificate, ClusterError, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord,
+    TaskSpec, TaskState, Token,
     alerts::Alert,
     cluster_error::WireError,
     reports::{TaskExplanation, TaskOutput},
@@ -410,7 +413,12 @@ pub struct Admission {
 
 impl std::fmt::Debug for Admission {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Admission({}, {} masters)", self.certificate.role, self.masters.len())
+        write!(
+            f,
+            "Admission({}, {} masters)",
+            self.certificate.role,
+            self.masters.len()
+        )
     }
 }
 
@@ -534,7 +542,10 @@ pub enum RpcResponse {
 
 /// The error for a response that does not match its request.
 pub fn unexpected(peer: PeerId) -> ClusterError {
-    ClusterError::Protocol { peer, why: "the answer does not fit the question".into() }
+    ClusterError::Protocol {
+        peer,
+        why: "the answer does not fit the question".into(),
+    }
 }
 
 /// The content of a response that has to be of this variant, or else [`unexpected`].

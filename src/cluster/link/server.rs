@@ -41,13 +41,17 @@ pub fn run(link: Arc<Link>) -> impl Future<Output = ()> {
 }
 
 async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
-    let limits =
-        Arc::new(CallLimits { calls: Semaphore::new(MAX_CALLS), waits: PeerLimits::new(MAX_WAITS.0, MAX_WAITS.1) });
+    let limits = Arc::new(CallLimits {
+        calls: Semaphore::new(MAX_CALLS),
+        waits: PeerLimits::new(MAX_WAITS.0, MAX_WAITS.1),
+    });
     let unauthenticated = PeerLimits::unauthenticated();
     while let Some(inbound) = inbound.recv().await {
         let peer = inbound.peer;
         // Dropping the stream resets it at the caller's end.
-        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else { continue };
+        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
+            continue;
+        };
         let (own, limits) = (link.clone(), limits.clone());
         link.tasks.spawn("cluster call", async move {
             if let Err(e) = serve(&own, inbound, permit, &limits).await {
@@ -57,41 +61,72 @@ async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     }
 }
 
-async fn serve(link: &Arc<Link>, inbound: Inbound, permit: Permit, limits: &CallLimits) -> Result<(), ClusterError> {
-    let Inbound { peer, protocol, mut stream } = inbound;
+async fn serve(
+    link: &Arc<Link>,
+    inbound: Inbound,
+    permit: Permit,
+    limits: &CallLimits,
+) -> Result<(), ClusterError> {
+    let Inbound {
+        peer,
+        protocol,
+        mut stream,
+    } = inbound;
     let asked = match protocol {
-        PROTOCOL => read(&mut stream, peer).await.map(|call| CallWithLevel { level: 0, call }),
+        PROTOCOL => read(&mut stream, peer)
+            .await
+            .map(|call| CallWithLevel { level: 0, call }),
         _ => read(&mut stream, peer).await,
     };
     let answer = match asked {
-        Ok(CallWithLevel { level, call: Call { certificate, ask } }) => {
+        Ok(CallWithLevel {
+            level,
+            call: Call { certificate, ask },
+        }) => {
             link.metrics.called(ask.name());
             match (ask, certificate) {
                 // A joining node stays unauthenticated and keeps its permit to the end.
-                (RpcRequest::Join(request), _) => link.handler()?.join(peer, level, request, &mut stream).await,
-                (ask, Some(certificate)) => match certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())
-                {
-                    Ok(()) => answer_limited(limits, permit, link, &certificate, level, ask).await,
-                    Err(e) => Err(e.into()),
-                },
+                (RpcRequest::Join(request), _) => {
+                    link.handler()?
+                        .join(peer, level, request, &mut stream)
+                        .await
+                }
+                (ask, Some(certificate)) => {
+                    match certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms()) {
+                        Ok(()) => {
+                            answer_limited(limits, permit, link, &certificate, level, ask).await
+                        }
+                        Err(e) => Err(e.into()),
+                    }
+                }
                 (_, None) => Err(refused(Kind::Denied, "the call carries no certificate")),
             }
         }
         // The call of a newer build gets an error that explains it, not a reset.
         Err(ClusterError::Frame(frame::FrameError::Cbor(e))) => {
-            let message = format!("{} cannot read the call ({e}); if its ipfs-kit is older, upgrade it", link.peer);
-            Err(ClusterError::Refused { kind: Kind::Invalid, message })
+            let message = format!(
+                "{} cannot read the call ({e}); if its ipfs-kit is older, upgrade it",
+                link.peer
+            );
+            Err(ClusterError::Refused {
+                kind: Kind::Invalid,
+                message,
+            })
         }
         Err(e) => return Err(e),
     };
     let answer = answer.unwrap_or_else(|e| RpcResponse::Error(e.to_wire()));
     let writing = async {
         frame::write(&mut stream, &answer).await?;
-        futures::AsyncWriteExt::close(&mut stream).await.map_err(frame::FrameError::Io)
+        futures::AsyncWriteExt::close(&mut stream)
+            .await
+            .map_err(frame::FrameError::Io)
     };
     let written = tokio::time::timeout(WRITE_LIMIT, writing).await;
-    Ok(written
-        .map_err(|_| ClusterError::Timeout { what: format!("{peer} to take its answer"), limit: WRITE_LIMIT })??)
+    Ok(written.map_err(|_| ClusterError::Timeout {
+        what: format!("{peer} to take its answer"),
+        limit: WRITE_LIMIT,
+    })??)
 }
 
 /// Answers a member within [`CallLimits`]. While the call waits, it keeps the permit of an unauthenticated stream.
@@ -104,21 +139,37 @@ async fn answer_limited(
     ask: RpcRequest,
 ) -> Response {
     if ask.wait_ms().is_some() {
-        let Some(_wait) = limits.waits.try_acquire(from.peer, link.is_member(&from.peer)) else {
+        let Some(_wait) = limits
+            .waits
+            .try_acquire(from.peer, link.is_member(&from.peer))
+        else {
             return Err(refused(Kind::Busy, "too many callers wait here; ask again"));
         };
         drop(permit);
         return link.handler()?.answer(from, level, ask).await;
     }
-    let _call = limits.calls.acquire().await.map_err(|_| ClusterError::Stopped)?;
+    let _call = limits
+        .calls
+        .acquire()
+        .await
+        .map_err(|_| ClusterError::Stopped)?;
     drop(permit);
     link.handler()?.answer(from, level, ask).await
 }
 
-pub(crate) async fn read<T: serde::de::DeserializeOwned>(stream: &mut Stream, peer: PeerId) -> Result<T, ClusterError> {
+pub(crate) async fn read<T: serde::de::DeserializeOwned>(
+    stream: &mut Stream,
+    peer: PeerId,
+) -> Result<T, ClusterError> {
     let frame = tokio::time::timeout(READ_LIMIT, frame::read(stream, MAX_CALL_BYTES)).await;
-    let frame = frame.map_err(|_| ClusterError::Timeout { what: format!("a call of {peer}"), limit: READ_LIMIT })??;
-    frame.ok_or(ClusterError::Protocol { peer, why: "the stream ended early".into() })
+    let frame = frame.map_err(|_| ClusterError::Timeout {
+        what: format!("a call of {peer}"),
+        limit: READ_LIMIT,
+    })??;
+    frame.ok_or(ClusterError::Protocol {
+        peer,
+        why: "the stream ended early".into(),
+    })
 }
 
 /// Time limit for a response of the leader, which takes up to four round trips, and for its read barrier.

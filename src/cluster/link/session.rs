@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::{Cid, Multiaddr, PeerId};
-use crate::cluster::model::{Certificate, Fence, MasterInfo, Outcome, TaskId, TaskSpec, cluster_error::WireError};
+use crate::cluster::model::{
+    Certificate, Fence, MasterInfo, Outcome, TaskId, TaskSpec, cluster_error::WireError,
+};
 
 /// The protocol's name.
 pub const PROTOCOL: &str = "/ipfs-kit/session/1.0.0";

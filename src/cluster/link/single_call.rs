@@ -10,7 +10,11 @@ use crate::cluster::{model::ClusterError, state::FEATURE_LEVEL};
 use crate::net::{Class, Net, NetError, Stream};
 
 /// Opens a stream to a member and sends the call.
-pub(crate) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<Stream, ClusterError> {
+pub(crate) async fn send_call(
+    net: &Net,
+    peer: PeerId,
+    call: &Call,
+) -> Result<Stream, ClusterError> {
     let (streams, protocols) = (net.streams(), call.ask.protocols());
     let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
         Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
@@ -27,17 +31,37 @@ pub(crate) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<St
     };
     match protocol {
         PROTOCOL => frame::write(&mut stream, call).await?,
-        _ => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
+        _ => {
+            frame::write(
+                &mut stream,
+                &CallWithLevel {
+                    level: FEATURE_LEVEL,
+                    call,
+                },
+            )
+            .await?
+        }
     }
     Ok(stream)
 }
 
 /// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response that has begun
 /// within `limit` gets the time that its size needs on a slow link.
-pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Result<RpcResponse, ClusterError> {
+pub async fn call(
+    net: &Net,
+    peer: PeerId,
+    call: &Call,
+    limit: Duration,
+) -> Result<RpcResponse, ClusterError> {
     let deadline = time::timer_now() + limit;
-    let late = |limit| ClusterError::Timeout { what: format!("an answer of {peer}"), limit };
-    let mut stream = match timeout_at(deadline, send_call(net, peer, call)).await.map_err(|_| late(limit))? {
+    let late = |limit| ClusterError::Timeout {
+        what: format!("an answer of {peer}"),
+        limit,
+    };
+    let mut stream = match timeout_at(deadline, send_call(net, peer, call))
+        .await
+        .map_err(|_| late(limit))?
+    {
         // A master of a build without levels is in a cluster at level 0.
         Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
             return Ok(RpcResponse::Level(0));
@@ -45,7 +69,10 @@ pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Resu
         asked => asked?,
     };
     let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
-    let bytes = length.await.map_err(|_| late(limit))??.ok_or(NetError::Closed { peer })?;
+    let bytes = length
+        .await
+        .map_err(|_| late(limit))??
+        .ok_or(NetError::Closed { peer })?;
     let transfer = frame::transfer_time(bytes);
     let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
     let body = body.await.map_err(|_| late(limit + transfer))??;
@@ -54,7 +81,11 @@ pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Resu
 
 /// Reads one response.
 pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcResponse, ClusterError> {
-    into_result(frame::read(stream, MAX_ANSWER_BYTES).await?.ok_or(NetError::Closed { peer })?)
+    into_result(
+        frame::read(stream, MAX_ANSWER_BYTES)
+            .await?
+            .ok_or(NetError::Closed { peer })?,
+    )
 }
 
 fn into_result(response: RpcResponse) -> Result<RpcResponse, ClusterError> {

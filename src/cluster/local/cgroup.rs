@@ -8,9 +8,14 @@ type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 /// The folders of this process's memory group and of its ancestors, as far as they are mounted.
 pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
     let has_memory = |list: &str| list.split(',').any(|word| word == "memory");
-    let own = || cgroup.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let own = || {
+        cgroup
+            .lines()
+            .filter_map(|line| line.split_once(':')?.1.split_once(':'))
+    };
     let v1 = own().find(|(controllers, _)| has_memory(controllers));
-    let Some((_, group)) = v1.or_else(|| own().find(|(controllers, _)| controllers.is_empty())) else {
+    let Some((_, group)) = v1.or_else(|| own().find(|(controllers, _)| controllers.is_empty()))
+    else {
         return Vec::new();
     };
     let folders = |line: &str| {
@@ -19,10 +24,23 @@ pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
             Some(_) => system.starts_with("cgroup ") && has_memory(system.rsplit(' ').next()?),
             None => system.starts_with("cgroup2 "),
         };
-        let mut paths = mount.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
+        let mut paths = mount
+            .split(' ')
+            .skip(3)
+            .map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         // In a container the mount's root is the container's own group.
-        let (root, at) = (paths.next().filter(|_| is_wanted)?, PathBuf::from(paths.next()?));
-        Some(Path::new(group).strip_prefix(root).ok()?.ancestors().map(|below| at.join(below)).collect())
+        let (root, at) = (
+            paths.next().filter(|_| is_wanted)?,
+            PathBuf::from(paths.next()?),
+        );
+        Some(
+            Path::new(group)
+                .strip_prefix(root)
+                .ok()?
+                .ancestors()
+                .map(|below| at.join(below))
+                .collect(),
+        )
     };
     mountinfo.lines().find_map(folders).unwrap_or_default()
 }
@@ -32,14 +50,32 @@ pub fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u6
     groups.iter().fold(machine, |(total, free), group| {
         let number = |file: &str| read(&group.join(file)).trim().parse::<u64>().ok();
         let stats = read(&group.join("memory.stat"));
-        let stat =
-            |key: &str| stats.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse::<u64>().ok());
-        let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"].into_iter().filter_map(number);
-        let Some(limit) = limits.chain(stat("hierarchical_memory_limit")).min() else { return (total, free) };
+        let stat = |key: &str| {
+            stats.lines().find_map(|line| {
+                line.strip_prefix(key)?
+                    .strip_prefix(' ')?
+                    .parse::<u64>()
+                    .ok()
+            })
+        };
+        let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"]
+            .into_iter()
+            .filter_map(number);
+        let Some(limit) = limits.chain(stat("hierarchical_memory_limit")).min() else {
+            return (total, free);
+        };
         // The kernel gives cached files up before it reaches the limit.
-        let cached = |key: &str| stat(&format!("total_{key}")).or_else(|| stat(key)).unwrap_or(0);
-        let used = number("memory.current").or_else(|| number("memory.usage_in_bytes")).unwrap_or(0);
-        let used = used.saturating_sub(cached("inactive_file")).saturating_sub(cached("active_file"));
+        let cached = |key: &str| {
+            stat(&format!("total_{key}"))
+                .or_else(|| stat(key))
+                .unwrap_or(0)
+        };
+        let used = number("memory.current")
+            .or_else(|| number("memory.usage_in_bytes"))
+            .unwrap_or(0);
+        let used = used
+            .saturating_sub(cached("inactive_file"))
+            .saturating_sub(cached("active_file"));
         // So it does with cached names and inodes, which v1 does not tell from its other memory.
         let names = stat("slab_reclaimable").or_else(|| number("memory.kmem.usage_in_bytes"));
         let used = used.saturating_sub(names.unwrap_or(0));
@@ -54,8 +90,13 @@ mod tests {
     const V2: &str = "30 23 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
 
     fn memory(cgroup: &str, mounts: &str, files: &[(&str, &str)]) -> (u64, u64) {
-        let read =
-            |path: &Path| files.iter().find(|(at, _)| Path::new(at) == path).map_or("", |file| file.1).to_owned();
+        let read = |path: &Path| {
+            files
+                .iter()
+                .find(|(at, _)| Path::new(at) == path)
+                .map_or("", |file| file.1)
+                .to_owned()
+        };
         limit(&groups(cgroup, mounts), &read, (64_000, 32_000))
     }
 
@@ -67,10 +108,16 @@ mod tests {
             ("/cg/a/b/memory.current", "500\n"),
             ("/cg/a/memory.max", "3000\n"),
             ("/cg/a/memory.current", "2900\n"),
-            ("/cg/a/memory.stat", "anon 2000\ninactive_file 600\nactive_file 200\nslab_reclaimable 100\n"),
+            (
+                "/cg/a/memory.stat",
+                "anon 2000\ninactive_file 600\nactive_file 200\nslab_reclaimable 100\n",
+            ),
         ];
         assert_eq!(memory("0::/a/b\n", V2, &files), (2_000, 1_000));
-        assert_eq!(memory("0::/\n", V2, &[("/cg/memory.max", "2000\n")]), (2_000, 2_000));
+        assert_eq!(
+            memory("0::/\n", V2, &[("/cg/memory.max", "2000\n")]),
+            (2_000, 2_000)
+        );
         assert_eq!(memory("0::/other\n", V2, &files), (64_000, 32_000));
         assert_eq!(memory("", "", &files), (64_000, 32_000));
     }
@@ -86,10 +133,20 @@ mod tests {
                 ("/v1/memory/memory.usage_in_bytes", "900\n"),
                 ("/v1/memory/memory.stat", stats),
             ];
-            memory("5:cpu:/docker/x\n4:memory:/docker/x\n0::/\n", &mounts, &files)
+            memory(
+                "5:cpu:/docker/x\n4:memory:/docker/x\n0::/\n",
+                &mounts,
+                &files,
+            )
         };
-        assert_eq!(with("2000\n", "inactive_file 1\ntotal_inactive_file 400\n"), (2_000, 1_500));
+        assert_eq!(
+            with("2000\n", "inactive_file 1\ntotal_inactive_file 400\n"),
+            (2_000, 1_500)
+        );
         assert_eq!(with("9223372036854771712\n", ""), (64_000, 32_000));
-        assert_eq!(with("9223372036854771712\n", "hierarchical_memory_limit 1000\n"), (1_000, 100));
+        assert_eq!(
+            with("9223372036854771712\n", "hierarchical_memory_limit 1000\n"),
+            (1_000, 100)
+        );
     }
 }

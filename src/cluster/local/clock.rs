@@ -31,18 +31,30 @@ impl Default for Clock {
     /// A clock without masters to compare with: this node's own.
     fn default() -> Self {
         let (wall, clocks) = Default::default();
-        Clock { inner: Arc::new(Inner { wall, clocks, settled: watch::Sender::new(true) }) }
+        Clock {
+            inner: Arc::new(Inner {
+                wall,
+                clocks,
+                settled: watch::Sender::new(true),
+            }),
+        }
     }
 }
 
 impl Clock {
     pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
         // No code panics while it holds this.
-        self.inner.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner
+            .clocks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn now(&self) -> LocalTime {
-        LocalTime { unix_ms: self.own_ms(), boot_ms: boot_ms() }
+        LocalTime {
+            unix_ms: self.own_ms(),
+            boot_ms: boot_ms(),
+        }
     }
 
     /// This node's own clock, in milliseconds since 1970.
@@ -84,8 +96,14 @@ impl Clock {
     /// in a log entry or a spec cannot be corrected later.
     pub async fn settled(&self) {
         let mut settled = self.inner.settled.subscribe();
-        if !*settled.borrow() && tokio::time::timeout(SETTLE_LIMIT, settled.wait_for(|is| *is)).await.is_err() {
-            tracing::warn!("no majority of the masters has sent its time; this node uses its own clock");
+        if !*settled.borrow()
+            && tokio::time::timeout(SETTLE_LIMIT, settled.wait_for(|is| *is))
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                "no majority of the masters has sent its time; this node uses its own clock"
+            );
             self.inner.settled.send_replace(true);
         }
     }

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::member_values::MemberValues;
 use crate::base::{HasKind, NodeId, Role, cbor};
-use crate::cluster::model::{Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo, Token, timing::Timing};
+use crate::cluster::model::{
+    Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo, Token, timing::Timing,
+};
 
 /// The largest membership file, in bytes.
 const MAX_BYTES: usize = 256 * 1024;
@@ -60,7 +62,17 @@ impl MemberFile {
     /// Creates the record of a membership.
     pub fn new(certificate: Certificate, masters: Vec<MasterInfo>) -> Self {
         let (cluster, node, role) = (certificate.cluster(), certificate.node, certificate.role);
-        MemberFile { v: VERSION, cluster, node, role, certificate, masters, timing: None, next: None, is_new: false }
+        MemberFile {
+            v: VERSION,
+            cluster,
+            node,
+            role,
+            certificate,
+            masters,
+            timing: None,
+            next: None,
+            is_new: false,
+        }
     }
 }
 
@@ -78,11 +90,17 @@ fn key_path(repo: &Path) -> PathBuf {
 
 /// The error for a damaged file.
 pub fn damaged(path: &Path, reason: impl ToString) -> ClusterError {
-    ClusterError::Membership { path: path.display().to_string(), reason: reason.to_string() }
+    ClusterError::Membership {
+        path: path.display().to_string(),
+        reason: reason.to_string(),
+    }
 }
 
 pub(super) fn storage(path: &Path, e: io::Error) -> ClusterError {
-    ClusterError::Storage { kind: HasKind::kind(&e), message: format!("{}: {e}", path.display()) }
+    ClusterError::Storage {
+        kind: HasKind::kind(&e),
+        message: format!("{}: {e}", path.display()),
+    }
 }
 
 /// Reads a file of at most `most` bytes; `None` when there is none.
@@ -102,7 +120,12 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), ClusterError> {
         let folder = path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(folder)?;
         let new = path.with_extension("new");
-        let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        let mut file = fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&new)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&new, path)?;
@@ -114,10 +137,15 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), ClusterError> {
 /// Reads the membership saved in `repo`, if there is one.
 pub fn load(repo: &Path) -> Result<Option<MemberFile>, ClusterError> {
     let path = member_path(repo);
-    let Some(bytes) = read(&path, MAX_BYTES as u64)? else { return Ok(None) };
+    let Some(bytes) = read(&path, MAX_BYTES as u64)? else {
+        return Ok(None);
+    };
     let file: MemberFile = cbor::from_slice(&bytes, MAX_BYTES).map_err(|e| damaged(&path, e))?;
     if file.v != VERSION {
-        return Err(damaged(&path, format!("version {} is not known to this program", file.v)));
+        return Err(damaged(
+            &path,
+            format!("version {} is not known to this program", file.v),
+        ));
     }
     let certificate = &file.certificate;
     // Other members check whether it has expired; here its fields only have to be consistent.
@@ -161,14 +189,18 @@ pub fn is_log_ended(repo: &Path) -> bool {
 /// Ends [`mark_log_ended`], once the log is deleted.
 pub fn unmark_log_ended(repo: &Path) -> Result<(), ClusterError> {
     let path = ended_path(repo);
-    fs::remove_file(&path).and_then(|()| fs::File::open(folder(repo))?.sync_all()).map_err(|e| storage(&path, e))
+    fs::remove_file(&path)
+        .and_then(|()| fs::File::open(folder(repo))?.sync_all())
+        .map_err(|e| storage(&path, e))
 }
 
 /// Reads the cluster's key, which only masters have.
 pub fn load_key(repo: &Path) -> Result<Option<ClusterKey>, ClusterError> {
     let path = key_path(repo);
     match read(&path, MAX_BYTES as u64)? {
-        Some(bytes) => ClusterKey::from_bytes(&bytes).map(Some).ok_or_else(|| damaged(&path, "it holds no key")),
+        Some(bytes) => ClusterKey::from_bytes(&bytes)
+            .map(Some)
+            .ok_or_else(|| damaged(&path, "it holds no key")),
         None => Ok(None),
     }
 }
@@ -188,9 +220,20 @@ mod tests {
     fn sample() -> (ClusterKey, MemberFile) {
         let key = ClusterKey::from_seed([3; 32]);
         let peer_key = Keypair::ed25519_from_bytes([1; 32]).unwrap().public();
-        let master = MasterInfo { peer: peer_key.to_peer_id(), addrs: vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()] };
-        let subject = Subject { peer_key, node: Some(NodeId::new(1, 5)), role: Role::Worker, epoch: 1 };
-        (key.clone(), MemberFile::new(key.certify(subject, 1_000), vec![master]))
+        let master = MasterInfo {
+            peer: peer_key.to_peer_id(),
+            addrs: vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()],
+        };
+        let subject = Subject {
+            peer_key,
+            node: Some(NodeId::new(1, 5)),
+            role: Role::Worker,
+            epoch: 1,
+        };
+        (
+            key.clone(),
+            MemberFile::new(key.certify(subject, 1_000), vec![master]),
+        )
     }
 
     #[test]
@@ -198,16 +241,25 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(load(dir.path()).unwrap(), None);
         assert!(load_key(dir.path()).unwrap().is_none());
-        assert_eq!(crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(), None);
+        assert_eq!(
+            crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
+            None
+        );
         let (key, file) = sample();
         save_key(dir.path(), &key).unwrap();
         save(dir.path(), &file).unwrap();
         save(dir.path(), &file).unwrap();
         assert_eq!(load(dir.path()).unwrap(), Some(file));
-        assert_eq!(crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(), Some(Role::Worker));
+        assert_eq!(
+            crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
+            Some(Role::Worker)
+        );
         assert_eq!(load_key(dir.path()).unwrap().unwrap().id(), key.id());
         for path in [member_path(dir.path()), key_path(dir.path())] {
-            assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600);
+            assert_eq!(
+                fs::metadata(path).unwrap().permissions().mode() & 0o777,
+                0o600
+            );
         }
     }
 

@@ -36,13 +36,17 @@ impl MemberValues {
     /// [`ClusterError::Membership`] for a damaged file, [`ClusterError::Storage`] for one that cannot be read.
     pub fn load(repo: &Path) -> Result<Self, ClusterError> {
         let path = Self::path(repo);
-        let Some(bytes) = member_file::read(&path, MAX_BYTES)? else { return Ok(Self::default()) };
+        let Some(bytes) = member_file::read(&path, MAX_BYTES)? else {
+            return Ok(Self::default());
+        };
         serde_json::from_slice(&bytes).map_err(|e| member_file::damaged(&path, e))
     }
 
     pub(in super::super) fn save(&self, repo: &Path) -> Result<(), ClusterError> {
-        let text =
-            serde_json::to_vec(self).map_err(|e| ClusterError::Storage { kind: Kind::Bug, message: e.to_string() })?;
+        let text = serde_json::to_vec(self).map_err(|e| ClusterError::Storage {
+            kind: Kind::Bug,
+            message: e.to_string(),
+        })?;
         member_file::write(&Self::path(repo), &text)
     }
 }

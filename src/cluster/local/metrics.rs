@@ -52,7 +52,9 @@ struct Durations(Family<[Pair; 1], Histogram>);
 
 impl Default for Durations {
     fn default() -> Self {
-        Durations(Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.01, 4.0, 11))))
+        Durations(Family::new_with_constructor(|| {
+            Histogram::new(exponential_buckets(0.01, 4.0, 11))
+        }))
     }
 }
 
@@ -76,27 +78,69 @@ impl ClusterMetrics {
     pub fn new(registry: &mut Registry) -> Self {
         let counts = ClusterMetrics::default();
         let messages = counts.messages.clone();
-        registry.register("cluster_messages", "Messages of the cluster's topics by verdict", messages);
-        registry.register("cluster_calls", "Calls of other nodes by kind", counts.calls.clone());
+        registry.register(
+            "cluster_messages",
+            "Messages of the cluster's topics by verdict",
+            messages,
+        );
+        registry.register(
+            "cluster_calls",
+            "Calls of other nodes by kind",
+            counts.calls.clone(),
+        );
         let outcomes = counts.outcomes.clone();
-        registry.register("cluster_outcomes", "Outcomes that workers reported to this leader, by verdict", outcomes);
+        registry.register(
+            "cluster_outcomes",
+            "Outcomes that workers reported to this leader, by verdict",
+            outcomes,
+        );
         let rows = counts.scheduler_rows.clone();
-        registry.register("cluster_scheduler_rows", "Rows of the state that the scheduler has read, by cause", rows);
-        registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
+        registry.register(
+            "cluster_scheduler_rows",
+            "Rows of the state that the scheduler has read, by cause",
+            rows,
+        );
+        registry.register(
+            "cluster_attempts",
+            "Attempts at tasks that run here now",
+            counts.running.clone(),
+        );
         let tasks = counts.tasks.0.clone();
-        registry.register("cluster_task_duration_seconds", "From acceptance to the final state, on the leader", tasks);
-        registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
+        registry.register(
+            "cluster_task_duration_seconds",
+            "From acceptance to the final state, on the leader",
+            tasks,
+        );
+        registry.register(
+            "cluster_relayed",
+            "Connections between members that pass here now",
+            counts.relayed.clone(),
+        );
         let alerts = counts.alerts.clone();
-        registry.register("cluster_alerts", "Open alerts by name, on the leader; no-leader on every master", alerts);
+        registry.register(
+            "cluster_alerts",
+            "Open alerts by name, on the leader; no-leader on every master",
+            alerts,
+        );
         let (below, without) = (counts.under_replicated.clone(), counts.unavailable.clone());
-        registry.register("cluster_pins_under_replicated", "Pins below their target of copies, on the leader", below);
-        registry.register("cluster_pins_unavailable", "Pins without a reachable copy, on the leader", without);
+        registry.register(
+            "cluster_pins_under_replicated",
+            "Pins below their target of copies, on the leader",
+            below,
+        );
+        registry.register(
+            "cluster_pins_unavailable",
+            "Pins without a reachable copy, on the leader",
+            without,
+        );
         counts
     }
 
     /// Counts a validated message of `topic`.
     pub fn judged(&self, topic: &'static str, verdict: MessageVerdict) {
-        self.messages.get_or_create(&[("topic", topic), ("verdict", verdict.label())]).inc();
+        self.messages
+            .get_or_create(&[("topic", topic), ("verdict", verdict.label())])
+            .inc();
     }
 
     /// Counts an inbound RPC of `kind`.
@@ -112,13 +156,18 @@ impl ClusterMetrics {
     /// Counts rows that the scheduler has read for an `event` or a `timer`.
     pub(crate) fn scheduler_read(&self, cause: &'static str, rows: u64) {
         if rows > 0 {
-            self.scheduler_rows.get_or_create(&[("cause", cause)]).inc_by(rows);
+            self.scheduler_rows
+                .get_or_create(&[("cause", cause)])
+                .inc_by(rows);
         }
     }
 
     /// Records a task that has ended.
     pub(crate) fn task_ended(&self, state: TaskState, took: Duration) {
-        self.tasks.0.get_or_create(&[("state", state.as_str())]).observe(took.as_secs_f64());
+        self.tasks
+            .0
+            .get_or_create(&[("state", state.as_str())])
+            .observe(took.as_secs_f64());
     }
 
     /// Sets the number of attempts that run here.
@@ -144,21 +193,27 @@ impl ClusterMetrics {
 
     /// Sets the alert that no leader can report.
     pub(crate) fn no_leader(&self, is_open: bool) {
-        self.alerts.get_or_create(&[("name", NO_LEADER)]).set(is_open.into());
+        self.alerts
+            .get_or_create(&[("name", NO_LEADER)])
+            .set(is_open.into());
     }
 
     /// Sets the other open alerts.
     pub fn alerts(&self, open: &[Alert]) {
         for name in ALL.into_iter().filter(|name| *name != NO_LEADER) {
             let count = open.iter().filter(|alert| alert.name == name).count();
-            self.alerts.get_or_create(&[("name", name)]).set(count as i64);
+            self.alerts
+                .get_or_create(&[("name", name)])
+                .set(count as i64);
         }
     }
 
     /// The number of messages of `topic` with this verdict.
     #[cfg(test)]
     pub fn messages(&self, topic: &'static str, verdict: MessageVerdict) -> u64 {
-        self.messages.get_or_create(&[("topic", topic), ("verdict", verdict.label())]).get()
+        self.messages
+            .get_or_create(&[("topic", topic), ("verdict", verdict.label())])
+            .get()
     }
 
     /// The number of inbound RPCs of `kind`.

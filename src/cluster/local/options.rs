@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::{
-    ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput, setting::ClusterKey,
-    timing::Timing,
+    ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput,
+    setting::ClusterKey, timing::Timing,
 };
 use crate::dag::parts::Part;
 use crate::net::Net;
@@ -102,8 +102,10 @@ pub trait DataPlane: Send + Sync + 'static {
     /// This node's handler of a kind, as it is now.
     #[doc(hidden)]
     fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {
-        let handler =
-            self.kinds().contains(&kind).then(|| HandlerInfo { slots: self.capacity(), ..Default::default() });
+        let handler = self.kinds().contains(&kind).then(|| HandlerInfo {
+            slots: self.capacity(),
+            ..Default::default()
+        });
         Box::pin(async { handler })
     }
 
@@ -120,7 +122,13 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// The log of an attempt of this node from `offset` on; waits up to `wait` for the first byte.
-    fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
+    fn output(
+        &self,
+        task: TaskId,
+        fence: Fence,
+        offset: u64,
+        wait: Duration,
+    ) -> BoxFuture<'static, TaskOutput> {
         let _ = (task, fence, offset, wait);
         Box::pin(async { TaskOutput::default() })
     }
@@ -129,7 +137,12 @@ pub trait DataPlane: Send + Sync + 'static {
     /// why it could not be fetched. Dropping the future ends the fetch.
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         let _ = (owner, cid);
-        Box::pin(async { Err(CopyError { reason: "this node stores no content".into(), full: false }) })
+        Box::pin(async {
+            Err(CopyError {
+                reason: "this node stores no content".into(),
+                full: false,
+            })
+        })
     }
 
     /// As [`DataPlane::keep`], but refuses a DAG of more bytes than `quota` returns.
@@ -181,7 +194,10 @@ pub trait DataPlane: Send + Sync + 'static {
 
     /// Keeps the stored blocks of these DAGs, also from a garbage collection that is running.
     #[doc(hidden)]
-    fn guard(&self, _roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<TemporaryPin>, ClusterError>> {
+    fn guard(
+        &self,
+        _roots: Vec<Cid>,
+    ) -> BoxFuture<'static, Result<Vec<TemporaryPin>, ClusterError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
@@ -277,7 +293,12 @@ impl DataPlane for NoData {
     }
 
     fn start(&self, _: Assignment) -> BoxFuture<'static, TaskOutcome> {
-        Box::pin(async { Outcome::Failure { message: "this node runs no tasks".into(), retryable: true } })
+        Box::pin(async {
+            Outcome::Failure {
+                message: "this node runs no tasks".into(),
+                retryable: true,
+            }
+        })
     }
 
     fn confirmed(&self, _: TaskId, _: Fence, _: Option<Cid>) -> BoxFuture<'static, ()> {

@@ -42,7 +42,11 @@ impl PeerLimits {
 
     /// `total` permits for all unauthenticated peers, `per_peer` for one of them; each member has `total` of its own.
     pub fn new(per_peer: usize, total: usize) -> Arc<Self> {
-        Arc::new(PeerLimits { per_peer, total, in_use: Mutex::default() })
+        Arc::new(PeerLimits {
+            per_peer,
+            total,
+            in_use: Mutex::default(),
+        })
     }
 
     fn in_use(&self) -> MutexGuard<'_, InUse> {
@@ -54,14 +58,21 @@ impl PeerLimits {
     pub fn try_acquire(self: &Arc<Self>, peer: PeerId, is_member: bool) -> Option<Permit> {
         let mut in_use = self.in_use();
         let own = in_use.peers.get(&peer).copied().unwrap_or_default();
-        let free =
-            if is_member { own < self.total } else { own < self.per_peer && in_use.unauthenticated < self.total };
+        let free = if is_member {
+            own < self.total
+        } else {
+            own < self.per_peer && in_use.unauthenticated < self.total
+        };
         if !free {
             return None;
         }
         in_use.peers.insert(peer, own + 1);
         in_use.unauthenticated += usize::from(!is_member);
-        Some(Permit { limits: self.clone(), peer, unauthenticated: !is_member })
+        Some(Permit {
+            limits: self.clone(),
+            peer,
+            unauthenticated: !is_member,
+        })
     }
 }
 
@@ -86,7 +97,9 @@ mod tests {
     fn unauthenticated_peers_share_a_limit_and_members_have_their_own() {
         let limits = PeerLimits::new(2, 3);
         let [a, b, c, member] = std::array::from_fn(|_| PeerId::random());
-        let mut held: Vec<Permit> = [a, a, b].map(|peer| limits.try_acquire(peer, false).unwrap()).into();
+        let mut held: Vec<Permit> = [a, a, b]
+            .map(|peer| limits.try_acquire(peer, false).unwrap())
+            .into();
         assert!(limits.try_acquire(a, false).is_none() && limits.try_acquire(c, false).is_none());
         held.extend((0..3).map(|_| limits.try_acquire(member, true).unwrap()));
         assert!(limits.try_acquire(member, true).is_none());

@@ -10,7 +10,10 @@ use crate::cluster::model::ClusterError;
 use crate::net::{Net, Privacy};
 
 /// The strictest first.
-const MARKS: [(Privacy, &str); 2] = [(Privacy::Private, "private"), (Privacy::Topics, "private-topics")];
+const MARKS: [(Privacy, &str); 2] = [
+    (Privacy::Private, "private"),
+    (Privacy::Topics, "private-topics"),
+];
 
 fn path(repo: &Path, name: &str) -> PathBuf {
     repo.join("cluster").join(name)
@@ -18,7 +21,9 @@ fn path(repo: &Path, name: &str) -> PathBuf {
 
 /// A mark that cannot be looked up counts as present.
 pub fn load(repo: &Path) -> Privacy {
-    let found = MARKS.iter().find(|(_, name)| path(repo, name).try_exists().unwrap_or(true));
+    let found = MARKS
+        .iter()
+        .find(|(_, name)| path(repo, name).try_exists().unwrap_or(true));
     found.map_or(Privacy::Open, |(privacy, _)| *privacy)
 }
 
@@ -33,7 +38,9 @@ pub fn save(repo: &Path, privacy: Privacy) -> Result<(), ClusterError> {
     for (_, name) in MARKS.iter().filter(|(marked, _)| *marked != privacy) {
         let other = path(repo, name);
         match fs::remove_file(&other) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(member_file::storage(&other, error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(member_file::storage(&other, error));
+            }
             _ => {}
         }
     }

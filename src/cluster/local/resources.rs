@@ -13,7 +13,9 @@ use crate::cluster::model::resources::Resources;
 use crate::store::Repo;
 
 static GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-    platform::control_groups().map(|(groups, mounts)| cgroup::groups(&groups, &mounts)).unwrap_or_default()
+    platform::control_groups()
+        .map(|(groups, mounts)| cgroup::groups(&groups, &mounts))
+        .unwrap_or_default()
 });
 
 fn read(path: &Path) -> String {
@@ -22,10 +24,12 @@ fn read(path: &Path) -> String {
 
 /// The resources of this machine; what cannot be read is 0.
 pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
-    let disk = rustix::fs::statvfs(repo).map(|disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
+    let disk = rustix::fs::statvfs(repo)
+        .map(|disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
     let (disk_free, disk_total) = disk.unwrap_or_default();
     let memory = platform::memory();
-    let (memory_total, memory_free) = cgroup::limit(&GROUPS, &read, (memory.total, memory.available));
+    let (memory_total, memory_free) =
+        cgroup::limit(&GROUPS, &read, (memory.total, memory.available));
     Resources {
         disk_free,
         disk_total,
@@ -49,7 +53,16 @@ pub(crate) fn cgroup_memory() -> Option<platform::Memory> {
 
 /// As [`measure`], with the disk space that the storage limit leaves.
 pub(crate) fn usable(repo: &Repo, tasks: u32) -> Resources {
-    let (all, limit) = (measure(repo.dir(), tasks), repo.blocks().limit().unwrap_or(u64::MAX));
-    let disk_free = all.disk_free.min(limit.saturating_sub(repo.blocks().stat().disk_bytes));
-    Resources { disk_free, disk_total: all.disk_total.min(limit), ..all }
+    let (all, limit) = (
+        measure(repo.dir(), tasks),
+        repo.blocks().limit().unwrap_or(u64::MAX),
+    );
+    let disk_free = all
+        .disk_free
+        .min(limit.saturating_sub(repo.blocks().stat().disk_bytes));
+    Resources {
+        disk_free,
+        disk_total: all.disk_total.min(limit),
+        ..all
+    }
 }

@@ -31,16 +31,27 @@ impl SeenLeechers {
         let mut sightings = lock(&self.sightings);
         let seen_ms = boot_ms();
         if let Some(known) = sightings.get_mut(&peer) {
-            *known = Sighting { expires_ms: known.expires_ms.max(expires_ms), seen_ms };
+            *known = Sighting {
+                expires_ms: known.expires_ms.max(expires_ms),
+                seen_ms,
+            };
             return;
         }
 
         if sightings.len() >= MAX_LEECHERS
-            && let Some((&oldest, _)) = sightings.iter().min_by_key(|(_, sighting)| sighting.seen_ms)
+            && let Some((&oldest, _)) = sightings
+                .iter()
+                .min_by_key(|(_, sighting)| sighting.seen_ms)
         {
             sightings.remove(&oldest);
         }
-        sightings.insert(peer, Sighting { expires_ms, seen_ms });
+        sightings.insert(
+            peer,
+            Sighting {
+                expires_ms,
+                seen_ms,
+            },
+        );
         self.added.send_replace(());
     }
 
@@ -54,7 +65,11 @@ impl SeenLeechers {
     }
 
     /// Forgets those that have gone or expired at `now_ms`; returns the others with the ends of their certificates.
-    pub fn current(&self, now_ms: u64, is_connected: impl Fn(&PeerId) -> bool) -> Vec<(PeerId, u64)> {
+    pub fn current(
+        &self,
+        now_ms: u64,
+        is_connected: impl Fn(&PeerId) -> bool,
+    ) -> Vec<(PeerId, u64)> {
         let mut sightings = lock(&self.sightings);
         let boot_ms = boot_ms();
         sightings.retain(|peer, sighting| {
@@ -63,6 +78,9 @@ impl SeenLeechers {
             }
             now_ms < sighting.expires_ms && boot_ms < sighting.seen_ms + KEEP_MS
         });
-        sightings.iter().map(|(peer, sighting)| (*peer, sighting.expires_ms)).collect()
+        sightings
+            .iter()
+            .map(|(peer, sighting)| (*peer, sighting.expires_ms))
+            .collect()
     }
 }

@@ -10,13 +10,14 @@ use crate::cluster::link::{
     server::read,
 };
 use crate::cluster::model::{
-    Certificate, ClusterError, MasterInfo, MemberInfo, Subject, cert::CERTIFICATE_MS, refused, storage,
-    token::TokenProof,
+    Certificate, ClusterError, MasterInfo, MemberInfo, Subject, cert::CERTIFICATE_MS, refused,
+    storage, token::TokenProof,
 };
 use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, Reply};
 use crate::net::Stream;
 
-pub(crate) const OUTDATED: &str = "the cluster is private, and this release would serve every peer; upgrade it";
+pub(crate) const OUTDATED: &str =
+    "the cluster is private, and this release would serve every peer; upgrade it";
 
 pub(crate) async fn join(
     link: &Arc<Link>,
@@ -25,22 +26,47 @@ pub(crate) async fn join(
     mut request: JoinRequest,
     stream: &mut Stream,
 ) -> Response {
-    let Some(side) = &link.master else { return Ok(link.redirect()) };
+    let Some(side) = &link.master else {
+        return Ok(link.redirect());
+    };
     let key = libp2p::identity::PublicKey::try_decode_protobuf(&request.peer_key).ok();
     let Some(peer_key) = key.filter(|key| key.to_peer_id() == peer) else {
-        return Err(ClusterError::Protocol { peer, why: "its public key is another peer's".into() });
+        return Err(ClusterError::Protocol {
+            peer,
+            why: "its public key is another peer's".into(),
+        });
     };
     let nonce: [u8; 32] = random::bytes();
-    frame::write(stream, &RpcResponse::Challenge { certificate: link.certificate(), nonce }).await?;
+    frame::write(
+        stream,
+        &RpcResponse::Challenge {
+            certificate: link.certificate(),
+            nonce,
+        },
+    )
+    .await?;
     let proof: TokenProof = read(stream, peer).await?;
-    proof.verify(&side.key, &peer, &request.storage_id, &nonce, request.role, link.clock.now_ms())?;
+    proof.verify(
+        &side.key,
+        &peer,
+        &request.storage_id,
+        &nonce,
+        request.role,
+        link.clock.now_ms(),
+    )?;
     if tokens::is_revoked(link, side.raft.state(), &proof.id, request.role).await? {
-        return Err(refused(Kind::Denied, "the join token was revoked; ask for a new one"));
+        return Err(refused(
+            Kind::Denied,
+            "the join token was revoked; ask for a new one",
+        ));
     }
     // Its build could not read the log. If it is admitted just before the level rises, it stops at that entry.
     let needed = side.raft.state().level().map_err(storage)?;
     if request.role == Role::Master && level < needed {
-        return Err(ClusterError::Level { needed, supported: level });
+        return Err(ClusterError::Level {
+            needed,
+            supported: level,
+        });
     }
 
     // Pubsub clients name no level.
@@ -51,38 +77,76 @@ pub(crate) async fn join(
     }
 
     request.addrs.truncate(MAX_ADDRS);
-    let JoinRequest { role, storage_id, addrs, .. } = request;
+    let JoinRequest {
+        role,
+        storage_id,
+        addrs,
+        ..
+    } = request;
     let node = match role {
         Role::Leecher => {
             leechers::admit(link, side, &peer).await?;
             None
         }
         _ => {
-            let member = MemberInfo { peer, storage_id, role, addrs };
+            let member = MemberInfo {
+                peer,
+                storage_id,
+                role,
+                addrs,
+            };
             let node = admit(link, member, proof.id).await?;
             readmission::withdraw(link, side.raft.state(), peer).await?;
             Some(node)
         }
     };
     let epoch = node.map_or(FIRST_EPOCH, |n| n.epoch());
-    let certificate = side.key.certify(Subject { peer_key, node, role, epoch }, link.clock.now_ms());
-    let cluster_key = (role == Role::Master).then(|| serde_bytes::ByteBuf::from(side.key.to_bytes()));
+    let certificate = side.key.certify(
+        Subject {
+            peer_key,
+            node,
+            role,
+            epoch,
+        },
+        link.clock.now_ms(),
+    );
+    let cluster_key =
+        (role == Role::Master).then(|| serde_bytes::ByteBuf::from(side.key.to_bytes()));
     tracing::info!(%peer, %role, "admitted to the cluster");
     link.note_member(&certificate);
 
-    let admission = Box::new(Admission { certificate, masters: link.masters(), cluster_key, timing: link.timing });
-    Ok(if must_close { RpcResponse::AdmittedPrivately(admission) } else { RpcResponse::Admitted(admission) })
+    let admission = Box::new(Admission {
+        certificate,
+        masters: link.masters(),
+        cluster_key,
+        timing: link.timing,
+    });
+    Ok(if must_close {
+        RpcResponse::AdmittedPrivately(admission)
+    } else {
+        RpcResponse::Admitted(admission)
+    })
 }
 
-async fn admit(link: &Link, member: MemberInfo, token_id: [u8; 16]) -> Result<crate::base::NodeId, ClusterError> {
+async fn admit(
+    link: &Link,
+    member: MemberInfo,
+    token_id: [u8; 16],
+) -> Result<crate::base::NodeId, ClusterError> {
     let command = Command::Admit { member, token_id };
     let admitting = async {
         loop {
             match link.propose_one(command.clone(), LOG_LIMIT).await {
                 Ok(Reply::Admitted { node, .. }) => return Ok(node),
-                Ok(_) => return Err(ClusterError::Raft { reason: "an admission without a node id".into() }),
+                Ok(_) => {
+                    return Err(ClusterError::Raft {
+                        reason: "an admission without a node id".into(),
+                    });
+                }
                 // An entry admits one node only, so a busy reply means to try again, unless the cluster is full.
-                Err(ClusterError::Refused { kind: Kind::Busy, .. }) if !link.is_full() => {
+                Err(ClusterError::Refused {
+                    kind: Kind::Busy, ..
+                }) if !link.is_full() => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 Err(e) => return Err(e),
@@ -92,7 +156,10 @@ async fn admit(link: &Link, member: MemberInfo, token_id: [u8; 16]) -> Result<cr
     let limit = LOG_LIMIT;
     match tokio::time::timeout(limit, admitting).await {
         Ok(node) => node,
-        Err(_) => Err(ClusterError::Timeout { what: "the admission".into(), limit }),
+        Err(_) => Err(ClusterError::Timeout {
+            what: "the admission".into(),
+            limit,
+        }),
     }
 }
 
@@ -105,17 +172,35 @@ pub(crate) fn refuse_outdated(link: &Link, level: u32) -> Result<(), ClusterErro
 }
 
 /// Fails, on a master, for the verified certificate of a removed member. Any other is noted for the roster.
-pub(crate) async fn refuse_removed(link: &Arc<Link>, from: &Certificate) -> Result<(), ClusterError> {
+pub(crate) async fn refuse_removed(
+    link: &Arc<Link>,
+    from: &Certificate,
+) -> Result<(), ClusterError> {
     let removed = match (&link.master, from.node) {
-        (Some(side), Some(node)) if side.raft.state().is_current(&from.peer, node).map_err(storage)? => false,
+        (Some(side), Some(node))
+            if side
+                .raft
+                .state()
+                .is_current(&from.peer, node)
+                .map_err(storage)? =>
+        {
+            false
+        }
         (Some(side), Some(node)) => {
-            side.raft.state().was_removed(&from.peer, node).map_err(storage)? || is_of_another_log(side, node).await?
+            side.raft
+                .state()
+                .was_removed(&from.peer, node)
+                .map_err(storage)?
+                || is_of_another_log(side, node).await?
         }
         (Some(side), None) => leechers::is_removed(link, side, from).await?,
         (None, _) => false,
     };
     if removed {
-        return Err(refused(Kind::Denied, format!("{} was removed from the cluster", from.peer)));
+        return Err(refused(
+            Kind::Denied,
+            format!("{} was removed from the cluster", from.peer),
+        ));
     }
     link.note_member(from);
     Ok(())
@@ -152,15 +237,35 @@ pub(crate) fn hello(
             let reason = "another disk was admitted under this number".into();
             return Err(ClusterError::Identity { node, reason });
         }
-        members.heard_master(node, MasterInfo { peer: from.peer, addrs }, level);
+        members.heard_master(
+            node,
+            MasterInfo {
+                peer: from.peer,
+                addrs,
+            },
+            level,
+        );
     }
     let now = link.clock.now_ms();
     // A certificate is renewed in the second half of its life.
-    let old = from.expires_ms.is_some_and(|end| end.saturating_sub(now) < CERTIFICATE_MS / 2);
-    let certificate = old.then(|| libp2p::identity::PublicKey::try_decode_protobuf(&from.peer_key).ok()).flatten();
+    let old = from
+        .expires_ms
+        .is_some_and(|end| end.saturating_sub(now) < CERTIFICATE_MS / 2);
+    let certificate = old
+        .then(|| libp2p::identity::PublicKey::try_decode_protobuf(&from.peer_key).ok())
+        .flatten();
     let certificate = certificate.map(|peer_key| {
-        let subject = Subject { peer_key, node: from.node, role: from.role, epoch: from.epoch };
+        let subject = Subject {
+            peer_key,
+            node: from.node,
+            role: from.role,
+            epoch: from.epoch,
+        };
         Box::new(side.key.certify(subject, now))
     });
-    Ok(RpcResponse::Hello { leader: link.leader(), masters: link.masters(), certificate })
+    Ok(RpcResponse::Hello {
+        leader: link.leader(),
+        masters: link.masters(),
+        certificate,
+    })
 }

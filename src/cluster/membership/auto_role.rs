@@ -24,7 +24,12 @@ pub struct RolePolicy {
 
 impl RolePolicy {
     pub fn new(works: bool) -> Self {
-        RolePolicy { works, window: VecDeque::new(), age: 0, wait: SAMPLES }
+        RolePolicy {
+            works,
+            window: VecDeque::new(),
+            age: 0,
+            wait: SAMPLES,
+        }
     }
 
     /// Takes a sample; returns whether the node should be a worker.
@@ -45,7 +50,13 @@ impl RolePolicy {
         let is_short = window.iter().all(|share| *share < 1.0);
         let is_running_out = share < MARGIN && window.is_sorted_by(|before, after| before > after);
         if self.works && ahead < 1.0 && (is_short || is_running_out) {
-            self.wait = MAX_WAIT.min(2 * if self.age < MAX_WAIT { self.wait } else { SAMPLES });
+            self.wait = MAX_WAIT.min(
+                2 * if self.age < MAX_WAIT {
+                    self.wait
+                } else {
+                    SAMPLES
+                },
+            );
             (self.works, self.age) = (false, 0);
         } else if !self.works && ahead >= MARGIN && window.iter().all(|share| *share >= MARGIN) {
             (self.works, self.age) = (true, 0);
@@ -70,7 +81,10 @@ mod tests {
 
     #[test]
     fn a_lasting_change_moves_the_role_and_noise_does_not() {
-        assert_eq!(changes(true, 100, |n| if n <= 50.0 { 0.5 } else { 2.0 }), [10, 60]);
+        assert_eq!(
+            changes(true, 100, |n| if n <= 50.0 { 0.5 } else { 2.0 }),
+            [10, 60]
+        );
         for works in [true, false] {
             assert!(changes(works, 1_000, |n| 1.1 + 0.3 * n.sin()).is_empty());
             assert!(changes(works, 1_000, |n| if n % 18.0 < 9.0 { 0.1 } else { 5.0 }).is_empty());
@@ -79,10 +93,21 @@ mod tests {
 
     #[test]
     fn the_trend_decides_near_the_limit() {
-        let [at] = changes(true, 100, |n| 2.0 - n / 50.0)[..] else { panic!("it steps down once") };
-        assert!((38..50).contains(&at), "before the resource is short at 50: {at}");
-        assert!(changes(true, 100, |n| 0.7 + n / 40.0).is_empty(), "it recovers");
-        assert!(changes(false, 100, |n| 2.0 - n / 20.0).is_empty(), "it will not last");
+        let [at] = changes(true, 100, |n| 2.0 - n / 50.0)[..] else {
+            panic!("it steps down once")
+        };
+        assert!(
+            (38..50).contains(&at),
+            "before the resource is short at 50: {at}"
+        );
+        assert!(
+            changes(true, 100, |n| 0.7 + n / 40.0).is_empty(),
+            "it recovers"
+        );
+        assert!(
+            changes(false, 100, |n| 2.0 - n / 20.0).is_empty(),
+            "it will not last"
+        );
     }
 
     #[test]

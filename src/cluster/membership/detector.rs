@@ -59,8 +59,15 @@ impl FailureDetector {
     /// the log says, where a proposal that has timed out may have arrived after all.
     pub fn watch(&mut self, node: NodeId, logged_lost: bool, now_ms: u64) {
         // A member that is lost in the log must be heard before it is alive again.
-        let last_ms = if logged_lost { now_ms.saturating_sub(LOST_MS) } else { now_ms };
-        let seen = self.seen.entry(node).or_insert(LastHeard { last_ms, logged_lost });
+        let last_ms = if logged_lost {
+            now_ms.saturating_sub(LOST_MS)
+        } else {
+            now_ms
+        };
+        let seen = self.seen.entry(node).or_insert(LastHeard {
+            last_ms,
+            logged_lost,
+        });
         if logged_lost && !seen.logged_lost {
             seen.last_ms = last_ms;
         }
@@ -81,7 +88,9 @@ impl FailureDetector {
 
     /// Notes that the leader runs. While it was paused it could hear no member, so that time is no silence.
     pub(crate) fn tick(&mut self, now_ms: u64) {
-        let Some(before_ms) = self.ticked_ms.replace(now_ms) else { return };
+        let Some(before_ms) = self.ticked_ms.replace(now_ms) else {
+            return;
+        };
         let paused_ms = now_ms.saturating_sub(before_ms).saturating_sub(MAX_GAP_MS);
         if paused_ms == 0 {
             return;
@@ -104,17 +113,25 @@ impl FailureDetector {
 
     /// A member's health; one that is not watched is lost.
     pub fn status(&self, node: NodeId, now_ms: u64) -> MemberHealth {
-        self.seen.get(&node).map_or(MemberHealth::Lost, |seen| seen.health(now_ms))
+        self.seen
+            .get(&node)
+            .map_or(MemberHealth::Lost, |seen| seen.health(now_ms))
     }
 
     /// Whether a watched member was silent at the last tick, and has been since.
     pub(crate) fn was_silent(&self, node: NodeId) -> bool {
-        self.seen.get(&node).zip(self.ticked_ms).is_some_and(|(seen, at_ms)| seen.health(at_ms) != MemberHealth::Alive)
+        self.seen
+            .get(&node)
+            .zip(self.ticked_ms)
+            .is_some_and(|(seen, at_ms)| seen.health(at_ms) != MemberHealth::Alive)
     }
 
     /// The health of every watched member.
     pub fn all(&self, now_ms: u64) -> BTreeMap<NodeId, MemberHealth> {
-        self.seen.keys().map(|node| (*node, self.status(*node, now_ms))).collect()
+        self.seen
+            .keys()
+            .map(|node| (*node, self.status(*node, now_ms)))
+            .collect()
     }
 
     /// The changes to log now, repeated until [`FailureDetector::logged`].
@@ -145,7 +162,11 @@ mod tests {
         assert_eq!(health.status(A, 4_000), MemberHealth::Suspect);
         assert!(health.changes(10_999).is_empty(), "suspicion is not logged");
         assert_eq!(health.changes(11_000), vec![HealthChange::Lost(A)]);
-        assert_eq!(health.changes(12_000), vec![HealthChange::Lost(A)], "repeated until it is logged");
+        assert_eq!(
+            health.changes(12_000),
+            vec![HealthChange::Lost(A)],
+            "repeated until it is logged"
+        );
         health.logged(HealthChange::Lost(A));
         assert!(health.changes(13_000).is_empty());
         health.heard(A, 14_000);
@@ -165,7 +186,10 @@ mod tests {
         health.heard(early, 80_000);
         health.tick(80_000);
         assert_eq!(health.changes(80_000), []);
-        assert_eq!([A, lost].map(|node| health.status(node, 80_000)), [MemberHealth::Alive, MemberHealth::Lost]);
+        assert_eq!(
+            [A, lost].map(|node| health.status(node, 80_000)),
+            [MemberHealth::Alive, MemberHealth::Lost]
+        );
         // A leader that stalls again and again still finds silent members.
         (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
         assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
@@ -181,9 +205,17 @@ mod tests {
         health.heard(A, 50_100);
         assert_eq!(health.changes(50_100), vec![HealthChange::Back(A)]);
         health.watch(A, true, 60_000);
-        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "watching again changes nothing");
+        assert_eq!(
+            health.status(A, 50_200),
+            MemberHealth::Alive,
+            "watching again changes nothing"
+        );
         health.heard(A, 40_000);
-        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "an old beat does not age it");
+        assert_eq!(
+            health.status(A, 50_200),
+            MemberHealth::Alive,
+            "an old beat does not age it"
+        );
         health.forget(A);
         assert_eq!(health.status(A, 50_200), MemberHealth::Lost);
     }

@@ -25,7 +25,12 @@ fn key(cluster: &ClusterId) -> Vec<u8> {
 /// Searches until a master is found or the timeout expires; returns addresses such as `/p2p/PEER`.
 pub async fn find(net: &Net, cluster: &ClusterId, limit: Duration) -> Vec<Multiaddr> {
     let address = |peer: PeerId| Multiaddr::empty().with(libp2p::multiaddr::Protocol::P2p(peer));
-    net.dht().find_announced(&key(cluster), limit).await.into_iter().map(address).collect()
+    net.dht()
+        .find_announced(&key(cluster), limit)
+        .await
+        .into_iter()
+        .map(address)
+        .collect()
 }
 
 /// Announces this master until the membership ends.
@@ -40,7 +45,11 @@ pub async fn look(link: Arc<Link>) {
     let mut events = link.net.peers().subscribe();
     loop {
         let reached = async {
-            while !link.masters().iter().any(|master| link.net.peers().is_connected(&master.peer)) {
+            while !link
+                .masters()
+                .iter()
+                .any(|master| link.net.peers().is_connected(&master.peer))
+            {
                 if let Err(RecvError::Closed) = events.recv().await {
                     return;
                 }

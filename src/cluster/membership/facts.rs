@@ -9,7 +9,8 @@ use std::{
 use super::{leechers, manage, readmission};
 use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
 use crate::cluster::link::{
-    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload, unexpected,
+    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
+    unexpected,
 };
 use crate::cluster::model::{Certificate, ClusterError, MemberState, refused, storage};
 use crate::cluster::raft::State;
@@ -30,7 +31,12 @@ const MAX_PRUNED: usize = 100;
 const LIST_LIMIT: Duration = Duration::from_secs(4);
 
 /// Answers a member, on a master; `copies` is the number that pins have by default.
-pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate, request: MembersRequest, copies: usize) -> Response {
+pub(crate) async fn answer(
+    link: &Arc<Link>,
+    from: &Certificate,
+    request: MembersRequest,
+    copies: usize,
+) -> Response {
     let raft = &link.master("know the members")?.raft;
     match (request, from.node.filter(|_| from.role == Role::Worker)) {
         (MembersRequest::List, _) => return current(link, raft.state()).map(RpcResponse::Members),
@@ -42,7 +48,10 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate, request: Member
             }
             link.propose_one(Command::Drain { node }, LOG_LIMIT).await?;
         }
-        (MembersRequest::Undrain, Some(node)) => drop(link.propose_one(Command::Undrain { node }, LOG_LIMIT).await?),
+        (MembersRequest::Undrain, Some(node)) => drop(
+            link.propose_one(Command::Undrain { node }, LOG_LIMIT)
+                .await?,
+        ),
         (_, None) => return Err(refused(Kind::Denied, "only workers drain themselves")),
         _ => return Err(unexpected(from.peer)),
     }
@@ -52,7 +61,10 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate, request: Member
 /// Refuses unless the others can hold the full number of copies.
 fn check_holders(state: &State, leaving: NodeId, target: usize) -> Result<(), ClusterError> {
     let members = state.members().map_err(storage)?;
-    let others = members.iter().filter(|m| m.node != leaving && m.state == MemberState::Alive).count();
+    let others = members
+        .iter()
+        .filter(|m| m.node != leaving && m.state == MemberState::Alive)
+        .count();
     if others < target {
         return Err(refused(
             Kind::Conflict,
@@ -73,8 +85,17 @@ fn current(link: &Link, state: &State) -> Result<BTreeMap<PeerId, Facts>, Cluste
     Ok(all)
 }
 
-async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Facts) -> Result<(), ClusterError> {
-    if !facts.preset.iter().chain([&facts.name]).all(|name| Facts::is_name(name))
+async fn record(
+    link: &Arc<Link>,
+    state: &State,
+    from: &Certificate,
+    facts: Facts,
+) -> Result<(), ClusterError> {
+    if !facts
+        .preset
+        .iter()
+        .chain([&facts.name])
+        .all(|name| Facts::is_name(name))
         || cbor::to_vec(&facts).len() > MAX_FACTS_BYTES
     {
         return Err(refused(
@@ -83,30 +104,62 @@ async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Fact
         ));
     }
     if state.level().map_err(storage)? < ROWS_LEVEL {
-        return Err(refused(Kind::Conflict, "the cluster stores names once all its masters are upgraded"));
+        return Err(refused(
+            Kind::Conflict,
+            "the cluster stores names once all its masters are upgraded",
+        ));
     }
 
     if let (Role::Worker, Some(node)) = (from.role, from.node)
         && state.is_drained(node).map_err(storage)?
     {
-        tracing::warn!(name = facts.name, "a running worker is still drained; 'ipfs-kit cluster undrain' ends that");
+        tracing::warn!(
+            name = facts.name,
+            "a running worker is still drained; 'ipfs-kit cluster undrain' ends that"
+        );
     }
 
     // In whole days, so that a restart writes nothing.
     let (now, key) = (link.clock.now_ms(), from.peer.to_string());
-    let expires_ms = from.node.is_none().then_some((now / REPEAT_MS + 3) * REPEAT_MS);
-    let facts = Facts { role: Some(from.role), expires_ms, ..facts };
+    let expires_ms = from
+        .node
+        .is_none()
+        .then_some((now / REPEAT_MS + 3) * REPEAT_MS);
+    let facts = Facts {
+        role: Some(from.role),
+        expires_ms,
+        ..facts
+    };
     let mut former = Vec::new();
     if state.row::<MemberFacts>(&key).map_err(storage)?.is_none() {
         let all = state.facts().map_err(storage)?;
-        if from.node.is_none() && all.values().filter(|row| row.expires_ms > Some(now)).count() >= MAX_LEECHERS {
-            return Err(refused(Kind::Invalid, format!("{MAX_LEECHERS} leechers have a name already")));
+        if from.node.is_none()
+            && all
+                .values()
+                .filter(|row| row.expires_ms > Some(now))
+                .count()
+                >= MAX_LEECHERS
+        {
+            return Err(refused(
+                Kind::Invalid,
+                format!("{MAX_LEECHERS} leechers have a name already"),
+            ));
         }
         // Before the row is written, so that it is repeated after a crash.
         remove_predecessor(link, state, from, &facts, &all).await?;
-        let members: HashSet<PeerId> = state.members().map_err(storage)?.iter().map(|member| member.peer).collect();
-        let gone = all.iter().filter(|(peer, row)| row.expires_ms.is_none() && !members.contains(*peer));
-        former.extend(gone.take(MAX_PRUNED).map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)));
+        let members: HashSet<PeerId> = state
+            .members()
+            .map_err(storage)?
+            .iter()
+            .map(|member| member.peer)
+            .collect();
+        let gone = all
+            .iter()
+            .filter(|(peer, row)| row.expires_ms.is_none() && !members.contains(*peer));
+        former.extend(
+            gone.take(MAX_PRUNED)
+                .map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)),
+        );
     }
     link.update::<MemberFacts, _>(&key, LOG_LIMIT, |row, writes| {
         *row = Some(facts.clone());
@@ -124,27 +177,45 @@ async fn remove_predecessor(
     facts: &Facts,
     all: &BTreeMap<PeerId, Facts>,
 ) -> Result<(), ClusterError> {
-    let Some(node) = from.node.filter(|_| facts.has_chosen_name()) else { return Ok(()) };
+    let Some(node) = from.node.filter(|_| facts.has_chosen_name()) else {
+        return Ok(());
+    };
     let mut namesakes = state.members().map_err(storage)?;
-    namesakes.retain(|old| old.role == from.role && all.get(&old.peer).is_some_and(|row| row.place == facts.place));
+    namesakes.retain(|old| {
+        old.role == from.role
+            && all
+                .get(&old.peer)
+                .is_some_and(|row| row.place == facts.place)
+    });
 
     // A name that several members have identifies none of them.
-    let [old] = namesakes.as_slice() else { return Ok(()) };
+    let [old] = namesakes.as_slice() else {
+        return Ok(());
+    };
     if old.node >= node || old.peer == link.peer || link.probe(old.peer).await.is_some() {
         return Ok(());
     }
     if old.state != MemberState::Lost && link.net.peers().is_connected(&old.peer) {
-        return Err(refused(Kind::Conflict, "an earlier member of this name may still run"));
+        return Err(refused(
+            Kind::Conflict,
+            "an earlier member of this name may still run",
+        ));
     }
 
     tracing::warn!(name = facts.name, old = %old.peer, "a new member replaces the silent one with its node.name");
-    link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_LIMIT).await?;
+    link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_LIMIT)
+        .await?;
     manage::remove(link, old.node).await
 }
 
 /// The facts of all members, from any master.
 pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, ClusterError> {
-    payload!(link, Members, link.call_any_master(RpcRequest::Members(MembersRequest::List), LIST_LIMIT).await?)
+    payload!(
+        link,
+        Members,
+        link.call_any_master(RpcRequest::Members(MembersRequest::List), LIST_LIMIT)
+            .await?
+    )
 }
 
 /// The member with this name or peer ID. A leecher's name counts only if no master or worker has it.
@@ -154,16 +225,25 @@ pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterEr
     }
     let mut named = list(link).await?;
     named.retain(|_, facts| facts.name == name);
-    if named.values().any(|facts| facts.role != Some(Role::Leecher)) {
+    if named
+        .values()
+        .any(|facts| facts.role != Some(Role::Leecher))
+    {
         named.retain(|_, facts| facts.role != Some(Role::Leecher));
     }
     match Vec::from_iter(named.into_keys()).as_slice() {
-        [] => Err(refused(Kind::NotFound, format!("no member is called {name}; 'ipfs-kit cluster status' lists them"))),
+        [] => Err(refused(
+            Kind::NotFound,
+            format!("no member is called {name}; 'ipfs-kit cluster status' lists them"),
+        )),
         [peer] => Ok(*peer),
         several => {
             let some: Vec<_> = several.iter().take(5).map(PeerId::to_string).collect();
-            let why =
-                format!("{} members are called {name}; give a peer ID, such as {}", several.len(), some.join(", "));
+            let why = format!(
+                "{} members are called {name}; give a peer ID, such as {}",
+                several.len(),
+                some.join(", ")
+            );
             Err(refused(Kind::Conflict, why))
         }
     }

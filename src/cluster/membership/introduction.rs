@@ -45,16 +45,29 @@ pub async fn widen(link: Arc<Link>) {
     let peers = link.net.peers();
     loop {
         peers.more_wanted().await;
-        let Ok(RpcResponse::Status(status)) = link.call_any_master(RpcRequest::Status, 2 * CALL_LIMIT).await else {
+        let Ok(RpcResponse::Status(status)) = link
+            .call_any_master(RpcRequest::Status, 2 * CALL_LIMIT)
+            .await
+        else {
             tokio::time::sleep(CALL_LIMIT).await;
             continue;
         };
-        let pause = WIDEN_PAUSE.0.max(WIDEN_PAUSE.1 * status.members.len() as u32);
+        let pause = WIDEN_PAUSE
+            .0
+            .max(WIDEN_PAUSE.1 * status.members.len() as u32);
         let mut workers = status.members;
-        workers.retain(|member| member.role == Role::Worker && member.state != MemberState::Lost.to_string());
+        workers.retain(|member| {
+            member.role == Role::Worker && member.state != MemberState::Lost.to_string()
+        });
         workers.retain(|worker| worker.peer != link.peer && !peers.is_connected(&worker.peer));
         workers.sort_by_cached_key(|_| random::u64());
-        join_all(workers.into_iter().take(WIDEN_BY).map(|worker| peers.reach(worker.peer, worker.addresses))).await;
+        join_all(
+            workers
+                .into_iter()
+                .take(WIDEN_BY)
+                .map(|worker| peers.reach(worker.peer, worker.addresses)),
+        )
+        .await;
         tokio::time::sleep(pause).await;
     }
 }
@@ -71,9 +84,14 @@ async fn ask(link: &Link, peer: PeerId) {
     masters.rotate_left(first);
     for master in masters {
         let introduced = async {
-            let request = RpcRequest::Introduce { peer, addrs: link.own_addrs() };
+            let request = RpcRequest::Introduce {
+                peer,
+                addrs: link.own_addrs(),
+            };
             match link.call(master, request, 2 * CALL_LIMIT).await? {
-                RpcResponse::Introduced { addrs, .. } => connect(link, master, peer, addrs, true).await,
+                RpcResponse::Introduced { addrs, .. } => {
+                    connect(link, master, peer, addrs, true).await
+                }
                 _ => Err(unexpected(master)),
             }
         };
@@ -117,18 +135,35 @@ pub(crate) async fn introduce(
     let peers = link.net.peers();
     let met = async {
         addrs.truncate(MAX_ADDRS);
-        let request = RpcRequest::Meet { peer: from.peer, addrs: peers.addresses_for(&peer, &from.peer, &addrs)? };
+        let request = RpcRequest::Meet {
+            peer: from.peer,
+            addrs: peers.addresses_for(&peer, &from.peer, &addrs)?,
+        };
         let response = link.call_member(peer, request, CALL_LIMIT).await.ok()?;
-        let RpcResponse::Introduced { certificate, mut addrs } = response else { return None };
+        let RpcResponse::Introduced {
+            certificate,
+            mut addrs,
+        } = response
+        else {
+            return None;
+        };
         // The caller dials these addresses in any profile, so an unauthenticated peer must not choose them.
-        certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms()).ok()?;
+        certificate
+            .verify_shown_by(peer, &link.cluster, link.clock.now_ms())
+            .ok()?;
         admission::refuse_removed(link, &certificate).await.ok()?;
         addrs.truncate(MAX_ADDRS);
-        Some(RpcResponse::Introduced { certificate, addrs: peers.addresses_for(&from.peer, &peer, &addrs)? })
+        Some(RpcResponse::Introduced {
+            certificate,
+            addrs: peers.addresses_for(&from.peer, &peer, &addrs)?,
+        })
     };
     // The peer's own error is not passed on: the caller would believe a master that says that it was removed.
     let message = format!("{peer} does not answer here as a member");
-    met.await.ok_or(ClusterError::Refused { kind: Kind::NotFound, message })
+    met.await.ok_or(ClusterError::Refused {
+        kind: Kind::NotFound,
+        message,
+    })
 }
 
 /// On the member that a master has called: starts to connect to `peer`.
@@ -140,7 +175,11 @@ pub(crate) fn meet(
     addrs: Vec<Multiaddr>,
 ) -> Response {
     from.require(Role::Master)?;
-    let permit = meetings.try_acquire(peer, false).ok_or(ClusterError::Busy { what: "introductions" })?;
+    let permit = meetings
+        .try_acquire(peer, false)
+        .ok_or(ClusterError::Busy {
+            what: "introductions",
+        })?;
     let (own, master) = (link.clone(), from.peer);
     link.tasks.spawn("introduction", async move {
         if let Err(error) = connect(&own, master, peer, addrs, false).await {
@@ -148,5 +187,8 @@ pub(crate) fn meet(
         }
         drop(permit);
     });
-    Ok(RpcResponse::Introduced { certificate: Box::new(link.certificate()), addrs: link.own_addrs() })
+    Ok(RpcResponse::Introduced {
+        certificate: Box::new(link.certificate()),
+        addrs: link.own_addrs(),
+    })
 }

@@ -12,7 +12,9 @@ use crate::cluster::link::{
     unexpected,
 };
 use crate::cluster::local::{clock::Clock, member_file::MemberFile};
-use crate::cluster::model::{CertError, ClusterError, ClusterKey, MasterInfo, Token, TokenError, clocks::MAX_SKEW_MS};
+use crate::cluster::model::{
+    CertError, ClusterError, ClusterKey, MasterInfo, Token, TokenError, clocks::MAX_SKEW_MS,
+};
 use crate::net::{Net, NetError};
 
 /// Time limit of a join, so that a process that has to stop after it still ends within ten seconds.
@@ -53,11 +55,23 @@ pub async fn join(
         Err(e @ TokenError::Expired { .. }) => Some(e),
         checked => checked.map(|()| None)?,
     };
-    let mut joining = Joining { net, clock, token, request, errors: Vec::new(), interrupted: false };
-    let joined = tokio::time::timeout(JOIN_LIMIT, joining.run(addrs)).await.unwrap_or_else(|_| {
-        joining.note(format!("no member admitted this node within {} s", JOIN_LIMIT.as_secs_f32()));
-        Err(joining.failure())
-    });
+    let mut joining = Joining {
+        net,
+        clock,
+        token,
+        request,
+        errors: Vec::new(),
+        interrupted: false,
+    };
+    let joined = tokio::time::timeout(JOIN_LIMIT, joining.run(addrs))
+        .await
+        .unwrap_or_else(|_| {
+            joining.note(format!(
+                "no member admitted this node within {} s",
+                JOIN_LIMIT.as_secs_f32()
+            ));
+            Err(joining.failure())
+        });
     match (joined, expired) {
         (Err(ClusterError::JoinFailed { .. }), Some(expired)) => Err(expired.into()),
         (joined, _) => joined,
@@ -92,15 +106,29 @@ impl Joining<'_> {
 
     /// Asks each member once; `None` if none has admitted or finally refused this node.
     async fn ask_all(&mut self, addrs: Vec<Multiaddr>) -> Result<Option<Joined>, ClusterError> {
-        let Joining { net, clock, token, .. } = *self;
+        let Joining {
+            net, clock, token, ..
+        } = *self;
         let mut asked: Vec<PeerId> = Vec::new();
         let mut masters: Vec<MasterInfo> = Vec::new();
-        let dial =
-            async |addr: Multiaddr| (tokio::time::timeout(DIAL_LIMIT, net.peers().connect(addr.clone())).await, addr);
-        let mut dials = futures::stream::iter(addrs).map(dial).buffer_unordered(MAX_TRIES);
+        let dial = async |addr: Multiaddr| {
+            (
+                tokio::time::timeout(DIAL_LIMIT, net.peers().connect(addr.clone())).await,
+                addr,
+            )
+        };
+        let mut dials = futures::stream::iter(addrs)
+            .map(dial)
+            .buffer_unordered(MAX_TRIES);
         while let Some((dialled, addr)) = dials.next().await {
             match dialled {
-                Ok(Ok(peer)) => masters.insert(0, MasterInfo { peer, addrs: vec![] }),
+                Ok(Ok(peer)) => masters.insert(
+                    0,
+                    MasterInfo {
+                        peer,
+                        addrs: vec![],
+                    },
+                ),
                 Ok(Err(e)) => self.note(format!("{addr}: {e}")),
                 Err(_) => self.note(format!("{addr}: no answer within {DIAL_LIMIT:?}")),
             }
@@ -122,7 +150,8 @@ impl Joining<'_> {
                     Ok(Ok(Attempt::Redirected(more))) => masters.extend(more),
                     Ok(Err(e)) if final_refusal(&e) => return Err(e),
                     Ok(Err(e)) => {
-                        self.interrupted |= e.kind() == Kind::Offline && !matches!(e, ClusterError::JoinFailed { .. });
+                        self.interrupted |= e.kind() == Kind::Offline
+                            && !matches!(e, ClusterError::JoinFailed { .. });
                         self.note(format!("{peer}: {e}"));
                     }
                     Err(_) => self.note(format!("{peer}: no answer within {ADMIT_LIMIT:?}")),
@@ -139,31 +168,54 @@ impl Joining<'_> {
     }
 
     fn failure(&self) -> ClusterError {
-        let reason = if self.errors.is_empty() { "no address was given".to_owned() } else { self.errors.join("; ") };
+        let reason = if self.errors.is_empty() {
+            "no address was given".to_owned()
+        } else {
+            self.errors.join("; ")
+        };
         ClusterError::JoinFailed { reason }
     }
 }
 
 /// Checks the token by this node's clock and by the cluster's: where they disagree, the error names the clock. A peer
 /// that serves no time passes, because it may redirect to the masters.
-async fn check_clock(net: &Net, clock: &Clock, peer: PeerId, token: &Token, role: Role) -> Result<(), ClusterError> {
-    let Ok(Some(found)) = clock::request_time(net, peer).await else { return Ok(()) };
+async fn check_clock(
+    net: &Net,
+    clock: &Clock,
+    peer: PeerId,
+    token: &Token,
+    role: Role,
+) -> Result<(), ClusterError> {
+    let Ok(Some(found)) = clock::request_time(net, peer).await else {
+        return Ok(());
+    };
     let (here, there) = (clock.own_ms(), found.cluster_ms);
     let wrong = here.abs_diff(there) > MAX_SKEW_MS;
     let ahead_ms = here.saturating_sub(there) as i64 - there.saturating_sub(here) as i64;
     match (token.check(role, here), token.check(role, there)) {
-        (Err(_), Ok(())) if wrong => Err(ClusterError::Clock { ahead_ms, what: "the join token is still good" }),
-        (Ok(()), Err(_)) if wrong => {
-            Err(ClusterError::Clock { ahead_ms, what: "the join token has expired and a new one is needed" })
-        }
+        (Err(_), Ok(())) if wrong => Err(ClusterError::Clock {
+            ahead_ms,
+            what: "the join token is still good",
+        }),
+        (Ok(()), Err(_)) if wrong => Err(ClusterError::Clock {
+            ahead_ms,
+            what: "the join token has expired and a new one is needed",
+        }),
         (_, judged) => Ok(judged?),
     }
 }
 
 /// Checks the certificate of a saved membership. If it has expired by this node's clock, the masters' time decides: a
 /// wrong clock after a start must not end the membership.
-pub async fn check_certificate(net: &Net, clock: &Clock, file: &MemberFile) -> Result<(), CertError> {
-    let check = |now_ms| file.certificate.verify_shown_by(net.local_peer(), &file.cluster, now_ms);
+pub async fn check_certificate(
+    net: &Net,
+    clock: &Clock,
+    file: &MemberFile,
+) -> Result<(), CertError> {
+    let check = |now_ms| {
+        file.certificate
+            .verify_shown_by(net.local_peer(), &file.cluster, now_ms)
+    };
     let checked = check(clock.own_ms());
     if !matches!(checked, Err(CertError::Expired { .. })) {
         return checked;
@@ -172,7 +224,10 @@ pub async fn check_certificate(net: &Net, clock: &Clock, file: &MemberFile) -> R
         net.peers().add_address(master.peer, master.addrs.clone());
         clock::request_time(net, master.peer).await
     });
-    let found = futures::future::join_all(asked).await.into_iter().find_map(|found| found.ok().flatten());
+    let found = futures::future::join_all(asked)
+        .await
+        .into_iter()
+        .find_map(|found| found.ok().flatten());
     found.map_or(checked, |found| check(found.cluster_ms))
 }
 
@@ -180,7 +235,9 @@ pub async fn check_certificate(net: &Net, clock: &Clock, file: &MemberFile) -> R
 fn final_refusal(e: &ClusterError) -> bool {
     match e {
         ClusterError::Token(_) | ClusterError::Clock { .. } => true,
-        ClusterError::Refused { kind, .. } => matches!(kind, Kind::Denied | Kind::Invalid | Kind::Conflict),
+        ClusterError::Refused { kind, .. } => {
+            matches!(kind, Kind::Denied | Kind::Invalid | Kind::Conflict)
+        }
         _ => false,
     }
 }
@@ -197,7 +254,10 @@ async fn ask(
     token: &Token,
     request: &JoinRequest,
 ) -> Result<Attempt, ClusterError> {
-    let call = Call { certificate: None, ask: RpcRequest::Join(request.clone()) };
+    let call = Call {
+        certificate: None,
+        ask: RpcRequest::Join(request.clone()),
+    };
     let mut stream = match rpc::send_call(net, peer, &call).await {
         Err(ClusterError::Net(e)) if matches!(*e, NetError::Unsupported { .. }) => {
             let reason = format!("{peer} is in no cluster");
@@ -212,7 +272,11 @@ async fn ask(
     };
     let cluster = certificate.cluster();
     if cluster != token.cluster {
-        return Err(TokenError::Foreign { token: token.cluster, cluster }.into());
+        return Err(TokenError::Foreign {
+            token: token.cluster,
+            cluster,
+        }
+        .into());
     }
     certificate.verify_shown_by(peer, &token.cluster, clock.own_ms())?;
     certificate.require(Role::Master)?;
@@ -227,13 +291,26 @@ async fn ask(
     // It was just issued, so `issued_ms` is the cluster's time.
     own.verify_shown_by(net.local_peer(), &token.cluster, own.issued_ms)?;
     own.require(request.role)?;
-    let key = admission.cluster_key.as_ref().and_then(|bytes| ClusterKey::from_bytes(bytes));
+    let key = admission
+        .cluster_key
+        .as_ref()
+        .and_then(|bytes| ClusterKey::from_bytes(bytes));
     if request.role == Role::Master && key.as_ref().map(ClusterKey::id) != Some(token.cluster) {
-        return Err(ClusterError::Protocol { peer, why: "it gave a wrong cluster key".into() });
+        return Err(ClusterError::Protocol {
+            peer,
+            why: "it gave a wrong cluster key".into(),
+        });
     }
     let mut admission = *admission;
     if admission.masters.is_empty() {
-        admission.masters.push(MasterInfo { peer, addrs: net.peers().addresses_of(&peer) });
+        admission.masters.push(MasterInfo {
+            peer,
+            addrs: net.peers().addresses_of(&peer),
+        });
     }
-    Ok(Attempt::Joined(Box::new(Joined { admission, key, is_private })))
+    Ok(Attempt::Joined(Box::new(Joined {
+        admission,
+        key,
+        is_private,
+    })))
 }

@@ -50,7 +50,11 @@ pub struct Members {
 
 impl Members {
     pub fn new(link: Arc<Link>, raft: Raft) -> Self {
-        Members { link, raft, heard: Mutex::default() }
+        Members {
+            link,
+            raft,
+            heard: Mutex::default(),
+        }
     }
 
     pub fn heard(&self) -> MutexGuard<'_, Heard> {
@@ -59,7 +63,11 @@ impl Members {
 
     /// A member's health, on the leader.
     pub fn health(&self, node: NodeId, now: u64) -> MemberHealth {
-        if self.link.node == Some(node) { MemberHealth::Alive } else { self.heard().detector.status(node, now) }
+        if self.link.node == Some(node) {
+            MemberHealth::Alive
+        } else {
+            self.heard().detector.status(node, now)
+        }
     }
 
     /// Whether the last check found a member silent; never on other masters than the leader.
@@ -69,26 +77,48 @@ impl Members {
 
     /// Whether a member's last session was one of version 0.1.0, which never copies a pin.
     pub fn is_outdated(&self, node: NodeId) -> bool {
-        self.heard().sessions.get(&node).is_some_and(|last| last.outdated)
+        self.heard()
+            .sessions
+            .get(&node)
+            .is_some_and(|last| last.outdated)
     }
 
     /// A member's recent takeovers in a row. A restart explains one; two processes with one identity never stop.
     pub fn takeovers(&self, node: NodeId) -> Option<u32> {
-        let is_recent = |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_MS;
-        self.heard().sessions.get(&node).filter(is_recent).map(|last| last.takeovers)
+        let is_recent =
+            |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_MS;
+        self.heard()
+            .sessions
+            .get(&node)
+            .filter(is_recent)
+            .map(|last| last.takeovers)
     }
 
     /// Notes a new session, which may replace an open one.
     pub fn session_opened(&self, node: NodeId, replaces: bool, outdated: bool) {
-        let takeovers = self.takeovers(node).filter(|_| replaces).map_or(0, |count| count.saturating_add(1));
-        self.heard().sessions.insert(node, LastSession { takeovers, opened_ms: boot_ms(), outdated });
+        let takeovers = self
+            .takeovers(node)
+            .filter(|_| replaces)
+            .map_or(0, |count| count.saturating_add(1));
+        self.heard().sessions.insert(
+            node,
+            LastSession {
+                takeovers,
+                opened_ms: boot_ms(),
+                outdated,
+            },
+        );
     }
 
     pub(super) fn heard_master(&self, node: NodeId, info: MasterInfo, level: u32) {
         let (is_cloned, mut heard) = (self.takeovers(node) > Some(1), self.heard());
         heard.detector.heard(node, boot_ms());
         // Two daemons with one identity would change its addresses with each heartbeat.
-        let info = heard.masters.remove(&node).filter(|_| is_cloned).map_or(info, |(known, ..)| known);
+        let info = heard
+            .masters
+            .remove(&node)
+            .filter(|_| is_cloned)
+            .map_or(info, |(known, ..)| known);
         heard.masters.insert(node, (info, level, boot_ms()));
     }
 
@@ -102,7 +132,9 @@ impl Members {
         } else if Some(node) == self.link.node {
             heard.logged_self_lost = state == MemberState::Lost;
         } else {
-            heard.detector.watch(node, state == MemberState::Lost, boot_ms());
+            heard
+                .detector
+                .watch(node, state == MemberState::Lost, boot_ms());
         }
     }
 
@@ -114,7 +146,12 @@ impl Members {
                 self.log_health(self.check()).await;
             }
         };
-        tokio::join!(self.follow_log(), logging, self.keep_voters(), self.raise_level());
+        tokio::join!(
+            self.follow_log(),
+            logging,
+            self.keep_voters(),
+            self.raise_level()
+        );
     }
 
     /// Notes that the leader runs; returns the time.
@@ -125,7 +162,11 @@ impl Members {
     }
 
     async fn follow_log(&self) {
-        let (mut events, state, mut tick) = (self.raft.events(), self.raft.state(), tokio::time::interval(TICK));
+        let (mut events, state, mut tick) = (
+            self.raft.events(),
+            self.raft.state(),
+            tokio::time::interval(TICK),
+        );
         let mut changed = state.members();
         loop {
             let read = changed.inspect_err(|e| tracing::error!("the members cannot be read: {e}"));
@@ -149,7 +190,12 @@ impl Members {
 
     async fn log_health(&self, now: u64) {
         let mut changes = self.heard().detector.changes(now);
-        changes.extend(self.link.node.filter(|_| self.heard().logged_self_lost).map(HealthChange::Back));
+        changes.extend(
+            self.link
+                .node
+                .filter(|_| self.heard().logged_self_lost)
+                .map(HealthChange::Back),
+        );
         // The rest follows once these are in the log.
         changes.truncate(MAX_CHANGES);
         let command = |change: &HealthChange| match *change {
@@ -162,8 +208,15 @@ impl Members {
                 Command::Back { node }
             }
         };
-        if self.raft.propose_all(changes.iter().map(command).collect()).await.is_ok() {
-            changes.into_iter().for_each(|change| self.heard().detector.logged(change));
+        if self
+            .raft
+            .propose_all(changes.iter().map(command).collect())
+            .await
+            .is_ok()
+        {
+            changes
+                .into_iter()
+                .for_each(|change| self.heard().detector.logged(change));
         }
     }
 }
@@ -188,21 +241,43 @@ mod tests {
         let raft = master.cluster.raft().unwrap();
         let admit = |_| {
             let (peer, addrs) = (PeerId::random(), Vec::new());
-            let member = MemberInfo { peer, storage_id: [1; 16], role: Role::Worker, addrs };
-            raft.propose(vec![Request::once(Command::Admit { member, token_id: [0; 16] })])
+            let member = MemberInfo {
+                peer,
+                storage_id: [1; 16],
+                role: Role::Worker,
+                addrs,
+            };
+            raft.propose(vec![Request::once(Command::Admit {
+                member,
+                token_id: [0; 16],
+            })])
         };
         let admitted = futures::future::join_all((0..MAX_ENTRY_REQUESTS + 1).map(admit)).await;
-        assert!(admitted.iter().all(|replies| matches!(replies.as_deref(), Ok([Reply::Admitted { .. }]))));
+        assert!(
+            admitted
+                .iter()
+                .all(|replies| matches!(replies.as_deref(), Ok([Reply::Admitted { .. }])))
+        );
 
         let leader = Members::new(master.cluster.link().unwrap(), raft.clone());
-        raft.state().members().unwrap().iter().for_each(|member| leader.watch(member));
+        raft.state()
+            .members()
+            .unwrap()
+            .iter()
+            .for_each(|member| leader.watch(member));
         let later = boot_ms() + LOST_MS;
         for _ in 0..=MAX_ENTRY_REQUESTS / MAX_CHANGES {
             leader.log_health(later).await;
         }
         let members = raft.state().members().unwrap();
-        let lost = members.iter().filter(|m| m.state == MemberState::Lost).count();
-        assert_eq!((lost, members.len()), (MAX_ENTRY_REQUESTS + 1, MAX_ENTRY_REQUESTS + 2));
+        let lost = members
+            .iter()
+            .filter(|m| m.state == MemberState::Lost)
+            .count();
+        assert_eq!(
+            (lost, members.len()),
+            (MAX_ENTRY_REQUESTS + 1, MAX_ENTRY_REQUESTS + 2)
+        );
         drop(leader);
         master.stop().await;
     }
@@ -212,11 +287,19 @@ mod tests {
     async fn a_running_member_does_not_stay_lost_in_the_log() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (worker, raft) = (Node::joined(&master, Role::Worker).await, master.cluster.raft().unwrap());
+        let (worker, raft) = (
+            Node::joined(&master, Role::Worker).await,
+            master.cluster.raft().unwrap(),
+        );
         for node in [&worker, &master].map(|member| member.cluster.link().unwrap().node.unwrap()) {
-            raft.propose(vec![Request::once(Command::Lost { node })]).await.unwrap();
+            raft.propose(vec![Request::once(Command::Lost { node })])
+                .await
+                .unwrap();
             let state = || raft.state().member(node).unwrap().unwrap().state;
-            poll("it is back", async || (state() == MemberState::Alive).then_some(())).await;
+            poll("it is back", async || {
+                (state() == MemberState::Alive).then_some(())
+            })
+            .await;
         }
         worker.stop().await;
         master.stop().await;

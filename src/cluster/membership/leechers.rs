@@ -12,7 +12,11 @@ use crate::cluster::state::{StateError, admission::RemovedLeechers};
 /// Time limit for the leader's confirmation of a removal.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn set_removed(link: &Arc<Link>, peer: &PeerId, removed: bool) -> Result<(), ClusterError> {
+pub(crate) async fn set_removed(
+    link: &Arc<Link>,
+    peer: &PeerId,
+    removed: bool,
+) -> Result<(), ClusterError> {
     link.update::<RemovedLeechers, _>(&peer.to_string(), REQUEST_TIMEOUT, |row, _| {
         *row = removed.then(|| link.clock.now_ms());
         Ok(())
@@ -26,17 +30,31 @@ pub(crate) fn removed_at(state: &State, peer: &PeerId) -> Result<Option<u64>, St
 }
 
 /// Whether the leecher that shows this certificate is removed.
-pub(crate) async fn is_removed(link: &Arc<Link>, side: &Master, shown: &Certificate) -> Result<bool, ClusterError> {
-    let Some(at_ms) = removed_at(side.raft.state(), &shown.peer).map_err(storage)? else { return Ok(false) };
+pub(crate) async fn is_removed(
+    link: &Arc<Link>,
+    side: &Master,
+    shown: &Certificate,
+) -> Result<bool, ClusterError> {
+    let Some(at_ms) = removed_at(side.raft.state(), &shown.peer).map_err(storage)? else {
+        return Ok(false);
+    };
     if shown.issued_ms.saturating_add(CLOCK_SKEW_MS) < at_ms {
         return Ok(true);
     }
     // It may have joined again at a master that is ahead of this one, and would give up its membership if it were refused.
-    Ok(Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_LIMIT)).await?.is_some())
+    Ok(
+        Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_LIMIT))
+            .await?
+            .is_some(),
+    )
 }
 
 /// Ends the removal of a leecher that has proved a token.
-pub(crate) async fn admit(link: &Arc<Link>, side: &Master, peer: &PeerId) -> Result<(), ClusterError> {
+pub(crate) async fn admit(
+    link: &Arc<Link>,
+    side: &Master,
+    peer: &PeerId,
+) -> Result<(), ClusterError> {
     match removed_at(side.raft.state(), peer).map_err(storage)? {
         Some(_) => set_removed(link, peer, false).await,
         None => Ok(()),

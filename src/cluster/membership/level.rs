@@ -15,7 +15,9 @@ const REPORT_VALID_MS: u64 = 5_000;
 
 /// Whether a master's last heartbeat shows that its build supports `level`.
 fn supports<T>(heard: Option<&(T, u32, u64)>, level: u32, now_ms: u64) -> bool {
-    heard.is_some_and(|(_, supported, at)| *supported >= level && now_ms.saturating_sub(*at) < REPORT_VALID_MS)
+    heard.is_some_and(|(_, supported, at)| {
+        *supported >= level && now_ms.saturating_sub(*at) < REPORT_VALID_MS
+    })
 }
 
 impl Members {
@@ -26,14 +28,19 @@ impl Members {
             match self.next_level(boot_ms()) {
                 Ok(Some((level, admission))) => {
                     tracing::info!(level, "every master supports the next feature level");
-                    let reply = self.raft.propose_all(vec![Command::RaiseLevel { level, admission }]).await;
+                    let reply = self
+                        .raft
+                        .propose_all(vec![Command::RaiseLevel { level, admission }])
+                        .await;
                     tracing::debug!(level, ?reply, "the feature level was proposed");
                     if self.raft.state().level().is_ok_and(|now| now == level) {
                         continue;
                     }
                 }
                 Ok(None) => {}
-                Err(e) => tracing::error!(kind = ?e.kind(), "the feature level cannot be read: {e}"),
+                Err(e) => {
+                    tracing::error!(kind = ?e.kind(), "the feature level cannot be read: {e}")
+                }
             }
             self.raft.next_turn(CHECK).await;
         }
@@ -49,11 +56,19 @@ impl Members {
         // Read before the members: an admission in between makes the proposal a conflict.
         let admission = state.meta()?.last_admission;
         let status = self.raft.watch().borrow().clone();
-        let members = state.members()?.into_iter().filter(|m| m.role == Role::Master).map(|m| m.node);
-        let group = status.voters.iter().chain(&status.learners).map(|(node, _)| *node);
-        let ready = members
-            .chain(group)
-            .all(|n| Some(n) == self.link.node || supports(self.heard().masters.get(&n), next, now));
+        let members = state
+            .members()?
+            .into_iter()
+            .filter(|m| m.role == Role::Master)
+            .map(|m| m.node);
+        let group = status
+            .voters
+            .iter()
+            .chain(&status.learners)
+            .map(|(node, _)| *node);
+        let ready = members.chain(group).all(|n| {
+            Some(n) == self.link.node || supports(self.heard().masters.get(&n), next, now)
+        });
         Ok(ready.then_some((next, admission)))
     }
 }
@@ -67,6 +82,9 @@ mod tests {
         let heard = Some(&((), 1, 1_000));
         assert!(!supports::<()>(None, 1, 0), "no report yet");
         assert!(supports(heard, 1, 2_000) && !supports(heard, 2, 2_000));
-        assert!(!supports(heard, 1, 1_000 + REPORT_VALID_MS), "it may run another build by now");
+        assert!(
+            !supports(heard, 1, 1_000 + REPORT_VALID_MS),
+            "it may run another build by now"
+        );
     }
 }

@@ -15,7 +15,8 @@ use crate::cluster::raft::RaftStatus;
 use crate::cluster::state::Command;
 
 /// Time limit for the leader to have a member's report of its copies, or to log that it is lost.
-const REPORT_LIMIT: Duration = Duration::from_millis(crate::cluster::membership::detector::LOST_MS + 4_000);
+const REPORT_LIMIT: Duration =
+    Duration::from_millis(crate::cluster::membership::detector::LOST_MS + 4_000);
 /// Time limit for another master to take over the leadership or the only vote.
 pub(crate) const HAND_OVER_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for the other masters to take the vote of a removed one.
@@ -30,7 +31,11 @@ const PROBE_LIMIT: Duration = Duration::from_secs(3);
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
 /// The current member that `name` names, by its peer id, its node id or its name.
-pub(crate) async fn find(link: &Arc<Link>, side: &Master, name: &str) -> Result<Member, ClusterError> {
+pub(crate) async fn find(
+    link: &Arc<Link>,
+    side: &Master,
+    name: &str,
+) -> Result<Member, ClusterError> {
     // Another master may have admitted it just now, or given it another role and number.
     link.catch_up(LOG_LIMIT).await?;
     let peer = match super::facts::resolve(link, name).await {
@@ -45,11 +50,17 @@ pub(crate) async fn find(link: &Arc<Link>, side: &Master, name: &str) -> Result<
 }
 
 pub(crate) fn no_hand_over(what: &str) -> ClusterError {
-    ClusterError::Timeout { what: format!("that another master begins to {what}"), limit: HAND_OVER_LIMIT }
+    ClusterError::Timeout {
+        what: format!("that another master begins to {what}"),
+        limit: HAND_OVER_LIMIT,
+    }
 }
 
 pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
-    ClusterError::Timeout { what: format!("the admission of {peer} as {role}"), limit: SWITCH_LIMIT }
+    ClusterError::Timeout {
+        what: format!("the admission of {peer} as {role}"),
+        limit: SWITCH_LIMIT,
+    }
 }
 
 /// Has another member switch its role. Returns it when it answers and the log lists it in that role, or returns `unlisted`,
@@ -62,20 +73,39 @@ pub(crate) async fn ask_to_switch(
     mut unlisted: Option<Member>,
 ) -> Result<Member, ClusterError> {
     let side = link.master("change roles")?;
-    match link.call_member(peer, RpcRequest::SwitchRole { role, token: Box::new(token) }, HAND_OVER_LIMIT).await? {
+    match link
+        .call_member(
+            peer,
+            RpcRequest::SwitchRole {
+                role,
+                token: Box::new(token),
+            },
+            HAND_OVER_LIMIT,
+        )
+        .await?
+    {
         RpcResponse::Done => {}
         _ => return Err(unexpected(peer)),
     }
     let mut events = side.raft.events();
     let admitted = async {
         loop {
-            let switched = match side.raft.state().members().map_err(storage)?.into_iter().find(|m| m.peer == peer) {
+            let switched = match side
+                .raft
+                .state()
+                .members()
+                .map_err(storage)?
+                .into_iter()
+                .find(|m| m.peer == peer)
+            {
                 Some(now) => (now.role == role).then_some(now),
                 None => unlisted.take(),
             };
             if let Some(member) = switched {
                 // It starts its services after the admission.
-                let is_new = |answer| matches!(answer, RpcResponse::Elsewhere { .. }) || role == Role::Master;
+                let is_new = |answer| {
+                    matches!(answer, RpcResponse::Elsewhere { .. }) || role == Role::Master
+                };
                 while !link.probe(peer).await.is_some_and(is_new) {
                     tokio::time::sleep(LEADER_PAUSE).await;
                 }
@@ -86,7 +116,9 @@ pub(crate) async fn ask_to_switch(
             }
         }
     };
-    tokio::time::timeout(SWITCH_LIMIT, admitted).await.map_err(|_| no_switch(peer, role))?
+    tokio::time::timeout(SWITCH_LIMIT, admitted)
+        .await
+        .map_err(|_| no_switch(peer, role))?
 }
 
 impl Link {
@@ -102,7 +134,9 @@ impl Link {
 
     /// The response of `peer` to a call, if it serves a membership of this cluster.
     pub(crate) async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
-        self.call_member(peer, RpcRequest::Status, PROBE_LIMIT).await.ok()
+        self.call_member(peer, RpcRequest::Status, PROBE_LIMIT)
+            .await
+            .ok()
     }
 
     /// Ends the old membership for a switch of roles; returns when it has ended.
@@ -118,18 +152,25 @@ impl Link {
 pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
     let left = match (link.role, link.node) {
         // Its certificate would open the content until it expires.
-        (Role::Leecher, _) if link.net.filter().is_private() => {
-            link.call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT).await.map(drop)
-        }
+        (Role::Leecher, _) if link.net.filter().is_private() => link
+            .call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT)
+            .await
+            .map(drop),
         (Role::Leecher, _) | (_, None) => return Ok(()),
-        (Role::Worker, _) => link.call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT).await.map(drop),
+        (Role::Worker, _) => link
+            .call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT)
+            .await
+            .map(drop),
         (Role::Master, Some(node)) => remove(link, node).await,
     };
     match left {
         // A master that has missed the reply to its removal is refused as removed, and keeps asking for the leader.
         Err(error) if error.is_member_removed() || link.removed.is_cancelled() => Ok(()),
         // It was admitted after a recovery that the restored backup does not know.
-        Err(ClusterError::Refused { kind: Kind::NotFound, .. }) if link.role == Role::Worker => Ok(()),
+        Err(ClusterError::Refused {
+            kind: Kind::NotFound,
+            ..
+        }) if link.role == Role::Worker => Ok(()),
         left => left,
     }
 }
@@ -137,19 +178,35 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
 /// Removes a member. A master gives up the leadership and its vote first, if another one can take them.
 pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
     let side = link.master("remove members")?;
-    if side.raft.status().voters.iter().any(|(voter, _)| *voter == node) {
+    if side
+        .raft
+        .status()
+        .voters
+        .iter()
+        .any(|(voter, _)| *voter == node)
+    {
         hand_over(link, side, node).await?;
     }
-    link.propose_one(Command::Remove { node }, LOG_LIMIT).await.map(drop)
+    link.propose_one(Command::Remove { node }, LOG_LIMIT)
+        .await
+        .map(drop)
 }
 
 /// Refuses if the member has the only copy of a pin.
-pub(crate) async fn check_copies_elsewhere(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
+pub(crate) async fn check_copies_elsewhere(
+    link: &Arc<Link>,
+    node: NodeId,
+) -> Result<(), ClusterError> {
     let began = time::now();
     loop {
-        match link.call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT).await {
+        match link
+            .call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT)
+            .await
+        {
             // Leaders of builds without copies cannot read the call.
-            Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => return Ok(()),
+            Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => {
+                return Ok(());
+            }
             Err(error) if error.kind() == Kind::Offline && began.elapsed() < REPORT_LIMIT => {
                 tokio::time::sleep(LEADER_PAUSE).await
             }
@@ -159,8 +216,7 @@ pub(crate) async fn check_copies_elsewhere(link: &Arc<Link>, node: NodeId) -> Re
 }
 
 pub(crate) fn check_other_master(side: &Master, node: NodeId) -> Result<(), ClusterError> {
-    let message =
-        "it is the cluster's only master; let another one join first: ipfs-kit cluster token create --role master";
+    let message = "it is the cluster's only master; let another one join first: ipfs-kit cluster token create --role master";
     match is_only_master(side, Some(node))? {
         true => Err(refused(Kind::Conflict, message)),
         false => Ok(()),
@@ -171,8 +227,16 @@ pub(crate) fn check_other_master(side: &Master, node: NodeId) -> Result<(), Clus
 /// others.
 pub(crate) fn is_only_master(side: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
     let members = side.raft.state().members().map_err(storage)?;
-    let votes = side.raft.status().voters.iter().any(|(voter, _)| Some(*voter) == node);
-    Ok(votes && !members.iter().any(|member| member.role == Role::Master && Some(member.node) != node))
+    let votes = side
+        .raft
+        .status()
+        .voters
+        .iter()
+        .any(|(voter, _)| Some(*voter) == node);
+    Ok(votes
+        && !members
+            .iter()
+            .any(|member| member.role == Role::Master && Some(member.node) != node))
 }
 
 /// Waits until a removed master, whose Raft still runs, votes no more: of two voters, the other could not commit anything
@@ -183,7 +247,13 @@ pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
         let votes = status.voters.iter().any(|(voter, _)| *voter == node);
         votes && status.voters.len() > 1 && status.stopped.is_none()
     };
-    if tokio::time::timeout(VOTE_LIMIT, status.wait_for(|status| !others_need_it(status))).await.is_err() {
+    if tokio::time::timeout(
+        VOTE_LIMIT,
+        status.wait_for(|status| !others_need_it(status)),
+    )
+    .await
+    .is_err()
+    {
         tracing::warn!(%node, "the other masters did not take this node's vote in time");
     }
 }
@@ -191,8 +261,17 @@ pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
 /// Waits until the others can do without a removed voter. The leader drops it from the learners once that is committed.
 pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), ClusterError> {
     let mut status = side.raft.watch();
-    let is_gone = |status: &RaftStatus| status.voters.iter().chain(&status.learners).all(|(master, _)| *master != node);
-    if matches!(tokio::time::timeout(VOTE_LIMIT, status.wait_for(is_gone)).await, Ok(Ok(_))) {
+    let is_gone = |status: &RaftStatus| {
+        status
+            .voters
+            .iter()
+            .chain(&status.learners)
+            .all(|(master, _)| *master != node)
+    };
+    if matches!(
+        tokio::time::timeout(VOTE_LIMIT, status.wait_for(is_gone)).await,
+        Ok(Ok(_))
+    ) {
         return Ok(());
     }
 
@@ -205,11 +284,22 @@ pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), C
 async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), ClusterError> {
     check_other_master(side, node)?;
     let mut status = side.raft.watch();
-    if status.borrow().voters.iter().all(|(voter, _)| *voter == node) {
+    if status
+        .borrow()
+        .voters
+        .iter()
+        .all(|(voter, _)| *voter == node)
+    {
         link.propose_one(Command::Drain { node }, LOG_LIMIT).await?;
-        let replaced = status.wait_for(|s| s.voters.iter().all(|(voter, _)| *voter != node) && s.leader != Some(node));
-        if tokio::time::timeout(HAND_OVER_LIMIT, replaced).await.is_err() {
-            link.propose_one(Command::Undrain { node }, LOG_LIMIT).await?;
+        let replaced = status.wait_for(|s| {
+            s.voters.iter().all(|(voter, _)| *voter != node) && s.leader != Some(node)
+        });
+        if tokio::time::timeout(HAND_OVER_LIMIT, replaced)
+            .await
+            .is_err()
+        {
+            link.propose_one(Command::Undrain { node }, LOG_LIMIT)
+                .await?;
             return Err(no_hand_over("vote"));
         }
     } else if status.borrow().leader == Some(node) {
@@ -219,7 +309,10 @@ async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), 
 }
 
 /// Has the leader pass the leadership to `to`, or to one of its [`successors`].
-pub(crate) async fn transfer_leader(link: &Arc<Link>, to: Option<NodeId>) -> Result<(), ClusterError> {
+pub(crate) async fn transfer_leader(
+    link: &Arc<Link>,
+    to: Option<NodeId>,
+) -> Result<(), ClusterError> {
     let side = link.master("transfer the leadership")?;
     let status = side.raft.status();
     if to.is_some() && status.leader == to {
@@ -227,27 +320,50 @@ pub(crate) async fn transfer_leader(link: &Arc<Link>, to: Option<NodeId>) -> Res
     }
     if !status.is_leader {
         let Some(leader) = status.leader_info.filter(|leader| leader.peer != link.peer) else {
-            return Err(ClusterError::NoLeader { reason: "no leader is elected yet".into() });
+            return Err(ClusterError::NoLeader {
+                reason: "no leader is elected yet".into(),
+            });
         };
-        return match link.call(leader.peer, RpcRequest::TransferLeader { to }, HAND_OVER_LIMIT).await? {
+        return match link
+            .call(
+                leader.peer,
+                RpcRequest::TransferLeader { to },
+                HAND_OVER_LIMIT,
+            )
+            .await?
+        {
             RpcResponse::Done => Ok(()),
-            _ => Err(ClusterError::NoLeader { reason: format!("{} is no longer the leader", leader.peer) }),
+            _ => Err(ClusterError::NoLeader {
+                reason: format!("{} is no longer the leader", leader.peer),
+            }),
         };
     }
     let candidates = to.map_or_else(|| successors(side, status.node), |to| vec![to]);
     if candidates.is_empty() {
-        return Err(refused(Kind::Conflict, "no other master that votes can be reached"));
+        return Err(refused(
+            Kind::Conflict,
+            "no other master that votes can be reached",
+        ));
     }
-    side.raft.transfer_to_any(&candidates).await.map_err(|e| refused(e.kind(), e.to_string()))
+    side.raft
+        .transfer_to_any(&candidates)
+        .await
+        .map_err(|e| refused(e.kind(), e.to_string()))
 }
 
 /// The other live voters; drained ones only if there are no others. A removed master may still vote, but the others refuse
 /// its messages.
 fn successors(side: &Master, leader: NodeId) -> Vec<NodeId> {
-    let others = side.raft.group().peers.into_iter().filter(|peer| peer.votes && peer.live && peer.node != leader);
+    let others = side
+        .raft
+        .group()
+        .peers
+        .into_iter()
+        .filter(|peer| peer.votes && peer.live && peer.node != leader);
     let members = others.filter_map(|peer| side.raft.state().member(peer.node).ok()?);
-    let (drained, active): (Vec<_>, Vec<_>) =
-        members.filter(|m| m.state != MemberState::Removed).partition(|m| m.state == MemberState::Draining);
+    let (drained, active): (Vec<_>, Vec<_>) = members
+        .filter(|m| m.state != MemberState::Removed)
+        .partition(|m| m.state == MemberState::Draining);
     let chosen = if active.is_empty() { drained } else { active };
     chosen.iter().map(|member| member.node).collect()
 }
@@ -255,8 +371,15 @@ fn successors(side: &Master, leader: NodeId) -> Vec<NodeId> {
 /// The token for a switch of roles, as the member checks it before it gives up its old role.
 pub(crate) fn checked(link: &Link, role: Role, token: Token) -> Result<NextRole, ClusterError> {
     if token.cluster != link.cluster {
-        return Err(refused(Kind::Denied, format!("the token is for cluster {}", token.cluster)));
+        return Err(refused(
+            Kind::Denied,
+            format!("the token is for cluster {}", token.cluster),
+        ));
     }
     token.check(role, link.clock.now_ms())?;
-    Ok(NextRole { role, token, removed: false })
+    Ok(NextRole {
+        role,
+        token,
+        removed: false,
+    })
 }

@@ -29,16 +29,32 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The command that lets a member return. It must precede the removal in the log.
 pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
     let now_ms = link.clock.now_ms();
-    let eviction = Eviction { node: member.node, cause, at_ms: now_ms };
-    Command::Write { writes: vec![Evictions::write(&member.peer.to_string(), Some(&eviction))], now_ms }
+    let eviction = Eviction {
+        node: member.node,
+        cause,
+        at_ms: now_ms,
+    };
+    Command::Write {
+        writes: vec![Evictions::write(&member.peer.to_string(), Some(&eviction))],
+        now_ms,
+    }
 }
 
 /// Ends a peer's permission to return. Returns its former record, if it had that permission.
-pub(crate) async fn withdraw(link: &Link, state: &State, peer: PeerId) -> Result<Option<Member>, ClusterError> {
+pub(crate) async fn withdraw(
+    link: &Link,
+    state: &State,
+    peer: PeerId,
+) -> Result<Option<Member>, ClusterError> {
     let key = peer.to_string();
-    let Some(eviction) = state.row::<Evictions>(&key).map_err(storage)? else { return Ok(None) };
+    let Some(eviction) = state.row::<Evictions>(&key).map_err(storage)? else {
+        return Ok(None);
+    };
 
-    let command = Command::Write { writes: vec![Evictions::write(&key, None)], now_ms: link.clock.now_ms() };
+    let command = Command::Write {
+        writes: vec![Evictions::write(&key, None)],
+        now_ms: link.clock.now_ms(),
+    };
     link.propose_one(command, LOG_LIMIT).await?;
     state.member(eviction.node).map_err(storage)
 }
@@ -50,14 +66,35 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
     };
 
     // An operator may have withdrawn the permission at another master.
-    if side.raft.state().row::<Evictions>(&from.peer.to_string()).map_err(storage)?.is_some() {
+    if side
+        .raft
+        .state()
+        .row::<Evictions>(&from.peer.to_string())
+        .map_err(storage)?
+        .is_some()
+    {
         link.catch_up(CALL_TIMEOUT).await?;
     }
 
-    match side.raft.state().row::<Evictions>(&from.peer.to_string()).map_err(storage)? {
-        Some(Eviction { node, cause, .. }) if Some(node) == from.node && refusal.is_member_removed() => {
-            let token = Token::create(&side.key, random::bytes(), from.role, link.clock.now_ms() + TOKEN_MS);
-            Ok(RpcResponse::Readmission(Box::new(Readmission { cause, token })))
+    match side
+        .raft
+        .state()
+        .row::<Evictions>(&from.peer.to_string())
+        .map_err(storage)?
+    {
+        Some(Eviction { node, cause, .. })
+            if Some(node) == from.node && refusal.is_member_removed() =>
+        {
+            let token = Token::create(
+                &side.key,
+                random::bytes(),
+                from.role,
+                link.clock.now_ms() + TOKEN_MS,
+            );
+            Ok(RpcResponse::Readmission(Box::new(Readmission {
+                cause,
+                token,
+            })))
         }
         _ => Err(refusal),
     }
@@ -66,18 +103,31 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
 /// Asks the masters whether this removed member may return.
 pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
     link.node?;
-    let call = |peer| link.call_member(peer, RpcRequest::Members(MembersRequest::Readmit), CALL_TIMEOUT);
+    let call = |peer| {
+        link.call_member(
+            peer,
+            RpcRequest::Members(MembersRequest::Readmit),
+            CALL_TIMEOUT,
+        )
+    };
 
     let asking = async {
         loop {
-            let mut calls: FuturesUnordered<_> = link.candidates(None).into_iter().map(call).collect();
+            let mut calls: FuturesUnordered<_> =
+                link.candidates(None).into_iter().map(call).collect();
             let mut is_last_round = calls.is_empty();
             while let Some(response) = calls.next().await {
                 match response {
                     Ok(RpcResponse::Readmission(readmission)) => return Some(*readmission),
                     Err(error) if error.is_member_removed() => return None,
                     // Masters of earlier releases cannot read the request.
-                    Err(ClusterError::Outdated { .. } | ClusterError::Refused { kind: Kind::Invalid, .. }) => {
+                    Err(
+                        ClusterError::Outdated { .. }
+                        | ClusterError::Refused {
+                            kind: Kind::Invalid,
+                            ..
+                        },
+                    ) => {
                         is_last_round = true;
                     }
                     _ => {}
@@ -90,5 +140,8 @@ pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     };
-    tokio::time::timeout(ASK_TIMEOUT, asking).await.ok().flatten()
+    tokio::time::timeout(ASK_TIMEOUT, asking)
+        .await
+        .ok()
+        .flatten()
 }

@@ -33,7 +33,8 @@ impl Members {
         let mut caught_up = CaughtUp::default();
         loop {
             self.raft.next_turn(TICK).await;
-            let changed = tokio::time::timeout(CHANGE_LIMIT, self.update_membership(&mut caught_up)).await;
+            let changed =
+                tokio::time::timeout(CHANGE_LIMIT, self.update_membership(&mut caught_up)).await;
             if let Err(e) = changed.unwrap_or(Err(ProposeError::Timeout)) {
                 tracing::debug!("the Raft membership was not changed: {e}");
             }
@@ -53,10 +54,27 @@ impl Members {
             return self.raft.complete_change(&group).await;
         }
         let status = self.raft.status();
-        let known: BTreeMap<NodeId, &MasterInfo> =
-            status.voters.iter().chain(&status.learners).map(|(node, info)| (*node, info)).collect();
-        let own = self.link.node.map(|node| (node, MasterInfo { peer: self.link.peer, addrs: self.link.own_addrs() }));
-        let heard: Vec<_> = self.heard().masters.iter().map(|(node, (info, ..))| (*node, info.clone())).collect();
+        let known: BTreeMap<NodeId, &MasterInfo> = status
+            .voters
+            .iter()
+            .chain(&status.learners)
+            .map(|(node, info)| (*node, info))
+            .collect();
+        let own = self.link.node.map(|node| {
+            (
+                node,
+                MasterInfo {
+                    peer: self.link.peer,
+                    addrs: self.link.own_addrs(),
+                },
+            )
+        });
+        let heard: Vec<_> = self
+            .heard()
+            .masters
+            .iter()
+            .map(|(node, (info, ..))| (*node, info.clone()))
+            .collect();
         for (node, info) in own.into_iter().chain(heard) {
             if info.addrs.is_empty() {
                 continue;
@@ -84,32 +102,61 @@ impl Members {
     }
 
     /// Changes the voters to [`target_voters`], and drops masters from the Raft membership that left the cluster.
-    async fn follow_target(&self, group: &RaftGroup, caught_up: &mut CaughtUp) -> Result<(), ProposeError> {
-        let learners: Vec<(NodeId, Option<u64>)> =
-            group.peers.iter().filter(|peer| !peer.votes).map(|peer| (peer.node, peer.stored)).collect();
+    async fn follow_target(
+        &self,
+        group: &RaftGroup,
+        caught_up: &mut CaughtUp,
+    ) -> Result<(), ProposeError> {
+        let learners: Vec<(NodeId, Option<u64>)> = group
+            .peers
+            .iter()
+            .filter(|peer| !peer.votes)
+            .map(|peer| (peer.node, peer.stored))
+            .collect();
         let caught_up = caught_up.look(&learners, self.raft.status().committed);
         let now_ms = self.raft.now_ms();
         let mut masters = Vec::with_capacity(group.peers.len());
-        for RaftPeer { node, votes, live, .. } in group.peers.iter().copied() {
-            let member =
-                self.raft.state().member(node).inspect_err(|e| tracing::error!("a member cannot be read: {e}"));
+        for RaftPeer {
+            node, votes, live, ..
+        } in group.peers.iter().copied()
+        {
+            let member = self
+                .raft
+                .state()
+                .member(node)
+                .inspect_err(|e| tracing::error!("a member cannot be read: {e}"));
             let Ok(member) = member else { return Ok(()) };
-            let gone = member.as_ref().and_then(|member| vote_loss(member, live, now_ms));
+            let gone = member
+                .as_ref()
+                .and_then(|member| vote_loss(member, live, now_ms));
             if gone == Some(VoteLoss::Removed) && !votes {
                 tracing::info!(%node, "a removed master leaves the Raft membership");
                 return self.raft.remove(node).await;
             }
-            let ready = caught_up.contains(&node) && member.is_some_and(|member| member.state == MemberState::Alive);
-            masters.push(RaftMaster { node, votes, live, ready, gone });
+            let ready = caught_up.contains(&node)
+                && member.is_some_and(|member| member.state == MemberState::Alive);
+            masters.push(RaftMaster {
+                node,
+                votes,
+                live,
+                ready,
+                gone,
+            });
         }
         let voters: BTreeSet<NodeId> = masters.iter().filter(|m| m.votes).map(|m| m.node).collect();
         let target = target_voters(&masters);
         if target == voters {
             return Ok(());
         }
-        if let Some(own) = masters.iter().find(|m| Some(m.node) == self.link.node && !target.contains(&m.node)) {
+        if let Some(own) = masters
+            .iter()
+            .find(|m| Some(m.node) == self.link.node && !target.contains(&m.node))
+        {
             // The other masters refuse a removed master, so it cannot finish this change: a new leader makes it.
-            if let Some(successor) = masters.iter().find(|m| m.votes && m.live && m.gone.is_none()) {
+            if let Some(successor) = masters
+                .iter()
+                .find(|m| m.votes && m.live && m.gone.is_none())
+            {
                 let successor = successor.node;
                 tracing::info!(to = %successor, "this master loses its vote and transfers the leadership");
                 return self.raft.transfer_leader(successor).await;
@@ -119,8 +166,18 @@ impl Members {
             }
             // The only voter is drained: it hands its vote over itself.
         }
-        let named = |nodes: &BTreeSet<NodeId>| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        tracing::info!(from = named(&voters), to = named(&target), "the voters change");
+        let named = |nodes: &BTreeSet<NodeId>| {
+            nodes
+                .iter()
+                .map(NodeId::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        tracing::info!(
+            from = named(&voters),
+            to = named(&target),
+            "the voters change"
+        );
         self.raft.set_voters(group, target).await
     }
 }
@@ -141,17 +198,35 @@ mod tests {
             state: MemberState::Alive,
             since_ms: 1_000_000,
         };
-        let lost = Member { state: MemberState::Lost, ..alive.clone() };
+        let lost = Member {
+            state: MemberState::Lost,
+            ..alive.clone()
+        };
         let later = lost.since_ms + LOST_FOR_GOOD_MS;
         assert_eq!(vote_loss(&alive, false, u64::MAX), None);
         assert_eq!(
-            (vote_loss(&lost, false, later - 1), vote_loss(&lost, false, later)),
+            (
+                vote_loss(&lost, false, later - 1),
+                vote_loss(&lost, false, later)
+            ),
             (None, Some(VoteLoss::Replaceable))
         );
         assert_eq!(vote_loss(&lost, true, later), None);
-        assert_eq!(vote_loss(&lost, false, 0), None, "by a clock that is behind");
-        let (removed, worker) =
-            (Member { state: MemberState::Removed, ..alive.clone() }, Member { role: Role::Worker, ..alive });
+        assert_eq!(
+            vote_loss(&lost, false, 0),
+            None,
+            "by a clock that is behind"
+        );
+        let (removed, worker) = (
+            Member {
+                state: MemberState::Removed,
+                ..alive.clone()
+            },
+            Member {
+                role: Role::Worker,
+                ..alive
+            },
+        );
         assert_eq!(
             (vote_loss(&removed, true, 0), vote_loss(&worker, true, 0)),
             (Some(VoteLoss::Removed), Some(VoteLoss::Removed))

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::base::{HasKind, Kind, PeerId, Role, cbor, frame, time};
 use crate::cluster::link::Link;
 use crate::cluster::local::member_file::{self, MemberFile};
-use crate::cluster::model::{ClusterError, ClusterId, ClusterKey, MasterInfo, MemberInfo, Subject, storage};
+use crate::cluster::model::{
+    ClusterError, ClusterId, ClusterKey, MasterInfo, MemberInfo, Subject, storage,
+};
 use crate::cluster::raft;
 use crate::cluster::raft::{NewEpoch, Timing};
 use crate::store::{Repo, sync_dir};
@@ -47,12 +49,21 @@ pub struct Recovery {
 }
 
 fn io_error(path: &Path) -> impl Fn(io::Error) -> ClusterError + '_ {
-    |e| ClusterError::Storage { kind: HasKind::kind(&e), message: format!("{}: {e}", path.display()) }
+    |e| ClusterError::Storage {
+        kind: HasKind::kind(&e),
+        message: format!("{}: {e}", path.display()),
+    }
 }
 
 fn damaged(path: &Path, reason: &str) -> ClusterError {
-    let message = format!("{} cannot be restored: {reason}; use another backup", path.display());
-    ClusterError::Refused { kind: Kind::Corrupt, message }
+    let message = format!(
+        "{} cannot be restored: {reason}; use another backup",
+        path.display()
+    );
+    ClusterError::Refused {
+        kind: Kind::Corrupt,
+        message,
+    }
 }
 
 /// Saves the membership of the only master of the new epoch.
@@ -63,16 +74,34 @@ fn save(
     me: MasterInfo,
     timing: Option<Timing>,
 ) -> Result<Recovery, ClusterError> {
-    let NewEpoch { epoch, node, removed } = renewed;
-    let subject = Subject { peer_key: repo.keypair().public(), node: Some(node), role: Role::Master, epoch };
+    let NewEpoch {
+        epoch,
+        node,
+        removed,
+    } = renewed;
+    let subject = Subject {
+        peer_key: repo.keypair().public(),
+        node: Some(node),
+        role: Role::Master,
+        epoch,
+    };
     let mut file = MemberFile::new(key.certify(subject, time::unix_ms()), vec![me]);
     file.timing = timing;
     member_file::save(repo.dir(), &file)?;
-    Ok(Recovery { cluster: file.cluster, epoch, removed })
+    Ok(Recovery {
+        cluster: file.cluster,
+        epoch,
+        removed,
+    })
 }
 
 fn member(repo: &Repo, me: &MasterInfo) -> MemberInfo {
-    MemberInfo { peer: me.peer, storage_id: repo.storage_id(), role: Role::Master, addrs: me.addrs.clone() }
+    MemberInfo {
+        peer: me.peer,
+        storage_id: repo.storage_id(),
+        role: Role::Master,
+        addrs: me.addrs.clone(),
+    }
 }
 
 /// Puts a backup's snapshot into a repo; returns its key and timers.
@@ -83,16 +112,22 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
         _ => damaged(backup, &error.to_string()),
     };
     let mut start = [0; 12];
-    from.read_exact(&mut start).map_err(|_| damaged(backup, "it is no backup of a cluster"))?;
+    from.read_exact(&mut start)
+        .map_err(|_| damaged(backup, "it is no backup of a cluster"))?;
     let (magic, length) = start.split_at(MAGIC.len());
     let length = u32::from_be_bytes(length.try_into().unwrap_or_default()) as usize;
     if magic != MAGIC || length > MAX_HEAD_BYTES {
-        return Err(damaged(backup, "it is no backup of a cluster, or one of a newer ipfs-kit"));
+        return Err(damaged(
+            backup,
+            "it is no backup of a cluster, or one of a newer ipfs-kit",
+        ));
     }
     let mut head = vec![0; length];
     from.read_exact(&mut head).map_err(unreadable)?;
-    let head: Head = cbor::from_slice(&head, MAX_HEAD_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
-    let key = ClusterKey::from_bytes(&head.key).ok_or_else(|| damaged(backup, "it holds no key"))?;
+    let head: Head =
+        cbor::from_slice(&head, MAX_HEAD_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
+    let key =
+        ClusterKey::from_bytes(&head.key).ok_or_else(|| damaged(backup, "it holds no key"))?;
     let to = repo.dir().join(SNAPSHOT);
     let mut write = || {
         fs::create_dir_all(to.parent().unwrap_or(&to))?;
@@ -105,16 +140,30 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
     Ok((key, head.timing))
 }
 
-pub(crate) async fn recover_timed(repo: &Repo, timing: Option<Timing>) -> Result<Recovery, ClusterError> {
+pub(crate) async fn recover_timed(
+    repo: &Repo,
+    timing: Option<Timing>,
+) -> Result<Recovery, ClusterError> {
     let file = member_file::load(repo.dir())?.ok_or(ClusterError::NotMember)?;
     let key = member_file::load_key(repo.dir())?.filter(|_| file.role == Role::Master);
     let Some(key) = key else {
-        let message =
-            format!("this is the repo of a {}, which does not have the cluster's state; use a master's", file.role);
-        return Err(ClusterError::Refused { kind: Kind::Invalid, message });
+        let message = format!(
+            "this is the repo of a {}, which does not have the cluster's state; use a master's",
+            file.role
+        );
+        return Err(ClusterError::Refused {
+            kind: Kind::Invalid,
+            message,
+        });
     };
-    let known = file.masters.iter().find(|master| master.peer == repo.peer_id());
-    let me = MasterInfo { peer: repo.peer_id(), addrs: known.map(|me| me.addrs.clone()).unwrap_or_default() };
+    let known = file
+        .masters
+        .iter()
+        .find(|master| master.peer == repo.peer_id());
+    let me = MasterInfo {
+        peer: repo.peer_id(),
+        addrs: known.map(|me| me.addrs.clone()).unwrap_or_default(),
+    };
     let renewed = raft::renew(repo, member(repo, &me), file.node).await?;
     save(repo, &key, renewed, me, timing.or(file.timing))
 }
@@ -123,20 +172,32 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
     let side = link.master("make backups of the cluster")?;
     link.catch_up(crate::cluster::link::REQUEST_TIMEOUT).await?;
     side.raft.snapshot_now().await.map_err(storage)?;
-    let head = Head { key: side.key.to_bytes(), timing: link.timing };
+    let head = Head {
+        key: side.key.to_bytes(),
+        timing: link.timing,
+    };
     let (snapshot, to) = (link.repo.dir().join(SNAPSHOT), to.to_owned());
     let writing = crate::base::spawn_blocking(move || {
-        let mut out = File::options().write(true).create_new(true).mode(0o600).open(&to).map_err(io_error(&to))?;
+        let mut out = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&to)
+            .map_err(io_error(&to))?;
         let mut write = || {
             out.write_all(MAGIC)?;
             out.write_all(&frame::encode(&head).map_err(io::Error::other)?)?;
             io::copy(&mut File::open(&snapshot)?, &mut out)?;
             out.sync_all()?;
-            std::path::absolute(&to)?.parent().map_or(Ok(()), sync_dir)?;
+            std::path::absolute(&to)?
+                .parent()
+                .map_or(Ok(()), sync_dir)?;
             out.metadata().map(|found| found.len())
         };
         // A part of a backup would pass for a whole one.
-        write().inspect_err(|_| drop(fs::remove_file(&to))).map_err(io_error(&to))
+        write()
+            .inspect_err(|_| drop(fs::remove_file(&to)))
+            .map_err(io_error(&to))
     });
     writing.await.map_err(|_| ClusterError::Stopped)?
 }
@@ -156,7 +217,10 @@ pub(crate) async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, Clus
         member_file::unmark_log_ended(repo.dir())?;
     }
     member_file::save_key(repo.dir(), &key)?;
-    let me = MasterInfo { peer: repo.peer_id(), addrs: Vec::new() };
+    let me = MasterInfo {
+        peer: repo.peer_id(),
+        addrs: Vec::new(),
+    };
     let renewed = raft::renew(repo, member(repo, &me), None).await?;
     save(repo, &key, renewed, me, timing)
 }

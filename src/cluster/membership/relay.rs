@@ -52,16 +52,40 @@ pub struct Opening {
 }
 
 /// Connects to `peer` through `master`, while the peer does the same.
-pub(crate) async fn connect(link: &Link, master: PeerId, peer: PeerId, dials: bool) -> Result<(), ClusterError> {
+pub(crate) async fn connect(
+    link: &Link,
+    master: PeerId,
+    peer: PeerId,
+    dials: bool,
+) -> Result<(), ClusterError> {
     let opening = async {
-        let (_, mut stream) = link.net.streams().open(master, &[PROTOCOL], Class::Bulk).await?;
-        frame::write(&mut stream, &Opening { certificate: link.certificate(), peer, dials }).await?;
+        let (_, mut stream) = link
+            .net
+            .streams()
+            .open(master, &[PROTOCOL], Class::Bulk)
+            .await?;
+        frame::write(
+            &mut stream,
+            &Opening {
+                certificate: link.certificate(),
+                peer,
+                dials,
+            },
+        )
+        .await?;
         rpc::read_answer(&mut stream, master).await.map(|_| stream)
     };
     let limit = 2 * OPENING_LIMIT;
-    let late = |_| ClusterError::Timeout { what: format!("the relay of {master}"), limit };
+    let late = |_| ClusterError::Timeout {
+        what: format!("the relay of {master}"),
+        limit,
+    };
     let stream = timeout(limit, opening).await.map_err(late)??;
-    Ok(link.net.peers().connect_through(master, peer, stream, dials).await?)
+    Ok(link
+        .net
+        .peers()
+        .connect_through(master, peer, stream, dials)
+        .await?)
 }
 
 /// A stream: its member, the other member, and [`Opening::dials`].
@@ -80,10 +104,16 @@ struct Relay {
 pub async fn serve(link: Arc<Link>) {
     let mut inbound = link.net.streams().accept(&[PROTOCOL], Class::Bulk, QUEUE);
     let limits = PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
-    let relay = Arc::new(Relay { link: link.clone(), limits, waiting: Mutex::default() });
+    let relay = Arc::new(Relay {
+        link: link.clone(),
+        limits,
+        waiting: Mutex::default(),
+    });
     let unauthenticated = PeerLimits::unauthenticated();
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
-        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else { continue };
+        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
+            continue;
+        };
         let relay = relay.clone();
         link.tasks.spawn("relay", async move {
             if let Err(error) = relay.serve(peer, stream, permit).await {
@@ -98,17 +128,40 @@ impl Relay {
         lock(&self.waiting)
     }
 
-    async fn admit(&self, from: PeerId, stream: &mut Stream) -> Result<(End, Permit), ClusterError> {
-        let late = |_| ClusterError::Timeout { what: format!("a call of {from}"), limit: OPENING_LIMIT };
-        let opening = timeout(OPENING_LIMIT, frame::read(stream, MAX_OPENING_BYTES)).await.map_err(late)??;
-        let Opening { certificate, peer, dials } = opening.ok_or_else(|| rpc::unexpected(from))?;
+    async fn admit(
+        &self,
+        from: PeerId,
+        stream: &mut Stream,
+    ) -> Result<(End, Permit), ClusterError> {
+        let late = |_| ClusterError::Timeout {
+            what: format!("a call of {from}"),
+            limit: OPENING_LIMIT,
+        };
+        let opening = timeout(OPENING_LIMIT, frame::read(stream, MAX_OPENING_BYTES))
+            .await
+            .map_err(late)??;
+        let Opening {
+            certificate,
+            peer,
+            dials,
+        } = opening.ok_or_else(|| rpc::unexpected(from))?;
         certificate.verify_shown_by(from, &self.link.cluster, self.link.clock.now_ms())?;
         admission::refuse_removed(&self.link, &certificate).await?;
-        let permit = self.limits.try_acquire(from, false).ok_or(ClusterError::Busy { what: "the master's relay" })?;
+        let permit = self
+            .limits
+            .try_acquire(from, false)
+            .ok_or(ClusterError::Busy {
+                what: "the master's relay",
+            })?;
         Ok(((from, peer, dials), permit))
     }
 
-    async fn serve(&self, from: PeerId, mut first: Stream, unauthenticated: Permit) -> Result<(), ClusterError> {
+    async fn serve(
+        &self,
+        from: PeerId,
+        mut first: Stream,
+        unauthenticated: Permit,
+    ) -> Result<(), ClusterError> {
         let (end @ (_, peer, dials), permit) = match self.admit(from, &mut first).await {
             Ok(admitted) => admitted,
             Err(error) => {
@@ -123,12 +176,17 @@ impl Relay {
             let mut waiting = self.waiting();
             waiting.retain(|_, handover| !handover.is_closed());
             if let Some(other) = waiting.remove(&(peer, from, !dials)) {
-                return other.send((first, permit)).map_err(|_| ClusterError::Stopped);
+                return other
+                    .send((first, permit))
+                    .map_err(|_| ClusterError::Stopped);
             }
             waiting.insert(end, handover);
         }
         let Ok(Ok((mut second, _permit))) = timeout(OPENING_LIMIT, second).await else {
-            return Err(ClusterError::Timeout { what: format!("a stream of {peer}"), limit: OPENING_LIMIT });
+            return Err(ClusterError::Timeout {
+                what: format!("a stream of {peer}"),
+                limit: OPENING_LIMIT,
+            });
         };
         for stream in [&mut first, &mut second] {
             frame::write(stream, &RpcResponse::Done).await?;

@@ -19,7 +19,12 @@ pub use crate::cluster::state::admission::TokenRecord;
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
 
 /// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader, as its own state may be old.
-pub(super) async fn is_revoked(link: &Link, state: &State, id: &[u8; 16], role: Role) -> Result<bool, ClusterError> {
+pub(super) async fn is_revoked(
+    link: &Link,
+    state: &State,
+    id: &[u8; 16],
+    role: Role,
+) -> Result<bool, ClusterError> {
     let record = match link.row::<Tokens>(&HEX.encode(id), RECORD_LIMIT).await {
         Ok(record) => record,
         // The node tries again. Only leechers can join without a leader.
@@ -30,9 +35,24 @@ pub(super) async fn is_revoked(link: &Link, state: &State, id: &[u8; 16], role: 
     Ok(record.is_some_and(|record| record.revoked))
 }
 
-fn new_record(link: &Link, &Token { id, role, expires_ms, .. }: &Token) -> Option<TokenRecord> {
+fn new_record(
+    link: &Link,
+    &Token {
+        id,
+        role,
+        expires_ms,
+        ..
+    }: &Token,
+) -> Option<TokenRecord> {
     let (id, created_ms) = (HEX.encode(&id), link.clock.now_ms());
-    Some(TokenRecord { id, role, created_ms, expires_ms, by: link.node?, revoked: false })
+    Some(TokenRecord {
+        id,
+        role,
+        created_ms,
+        expires_ms,
+        by: link.node?,
+        revoked: false,
+    })
 }
 
 /// Records a new token.
@@ -57,12 +77,26 @@ pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, Clus
     link.master("revoke join tokens")?;
     let why = "there is no such join token, or it has expired; 'ipfs-kit cluster token list' shows the ids";
     let (whole, unknown) = (token.parse::<Token>().ok(), || refused(Kind::NotFound, why));
-    let id = whole.as_ref().map(|whole| whole.id).or_else(|| HEX.decode(token.trim().as_bytes()).ok()?.try_into().ok());
-    link.update::<Tokens, _>(&HEX.encode(&id.ok_or_else(unknown)?), REQUEST_TIMEOUT, |row, _| {
-        // One that an older build has made, or a master without a leader, has no record.
-        let record = row.take().or_else(|| new_record(link, whole.as_ref()?));
-        let record = record.filter(|record| record.expires_ms > link.clock.now_ms()).ok_or_else(unknown)?;
-        Ok(row.insert(TokenRecord { revoked: true, ..record }).clone())
-    })
+    let id = whole
+        .as_ref()
+        .map(|whole| whole.id)
+        .or_else(|| HEX.decode(token.trim().as_bytes()).ok()?.try_into().ok());
+    link.update::<Tokens, _>(
+        &HEX.encode(&id.ok_or_else(unknown)?),
+        REQUEST_TIMEOUT,
+        |row, _| {
+            // One that an older build has made, or a master without a leader, has no record.
+            let record = row.take().or_else(|| new_record(link, whole.as_ref()?));
+            let record = record
+                .filter(|record| record.expires_ms > link.clock.now_ms())
+                .ok_or_else(unknown)?;
+            Ok(row
+                .insert(TokenRecord {
+                    revoked: true,
+                    ..record
+                })
+                .clone())
+        },
+    )
     .await
 }

@@ -42,7 +42,10 @@ pub struct RaftMaster {
 /// number.
 pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
     let majority_lives = |voters: &BTreeSet<NodeId>| {
-        let live = masters.iter().filter(|m| m.live && voters.contains(&m.node)).count();
+        let live = masters
+            .iter()
+            .filter(|m| m.live && voters.contains(&m.node))
+            .count();
         live * 2 > voters.len()
     };
     let mut voters: BTreeSet<NodeId> = masters.iter().filter(|m| m.votes).map(|m| m.node).collect();
@@ -50,9 +53,15 @@ pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
         return voters;
     }
     // The master admitted first has the lowest number.
-    let spare: BTreeSet<NodeId> =
-        masters.iter().filter(|m| !m.votes && m.live && m.ready && m.gone.is_none()).map(|m| m.node).collect();
-    let mut gone: Vec<&RaftMaster> = masters.iter().filter(|m| m.votes && m.gone.is_some()).collect();
+    let spare: BTreeSet<NodeId> = masters
+        .iter()
+        .filter(|m| !m.votes && m.live && m.ready && m.gone.is_none())
+        .map(|m| m.node)
+        .collect();
+    let mut gone: Vec<&RaftMaster> = masters
+        .iter()
+        .filter(|m| m.votes && m.gone.is_some())
+        .collect();
     // Unreachable voters first: replacing one lets the cluster survive another failure.
     gone.sort_by_key(|m| (m.live, m.node));
     for master in gone {
@@ -100,10 +109,15 @@ struct Round {
 impl CaughtUp {
     /// Takes each learner's last stored index; returns the learners that have caught up.
     pub fn look(&mut self, learners: &[(NodeId, Option<u64>)], committed: u64) -> BTreeSet<NodeId> {
-        self.rounds.retain(|node, _| learners.iter().any(|(learner, _)| learner == node));
+        self.rounds
+            .retain(|node, _| learners.iter().any(|(learner, _)| learner == node));
         let mut out = BTreeSet::new();
         for (node, stored) in learners {
-            let begun = Round { goal: committed, checks: 0, caught_up: false };
+            let begun = Round {
+                goal: committed,
+                checks: 0,
+                caught_up: false,
+            };
             let Some(round) = self.rounds.get_mut(node) else {
                 self.rounds.insert(*node, begun);
                 continue;
@@ -111,7 +125,10 @@ impl CaughtUp {
             round.checks = round.checks.saturating_add(1);
             let in_time = round.checks <= MAX_ROUND_CHECKS;
             if stored.is_some_and(|stored| stored >= round.goal) {
-                *round = Round { caught_up: in_time, ..begun };
+                *round = Round {
+                    caught_up: in_time,
+                    ..begun
+                };
             } else {
                 round.caught_up &= in_time;
             }
@@ -134,28 +151,56 @@ mod tests {
     }
 
     fn voter(n: u64) -> RaftMaster {
-        RaftMaster { node: NodeId(n), votes: true, live: true, ready: false, gone: None }
+        RaftMaster {
+            node: NodeId(n),
+            votes: true,
+            live: true,
+            ready: false,
+            gone: None,
+        }
     }
 
     fn spare(n: u64) -> RaftMaster {
-        RaftMaster { votes: false, ready: true, ..voter(n) }
+        RaftMaster {
+            votes: false,
+            ready: true,
+            ..voter(n)
+        }
     }
 
     fn lost(n: u64) -> RaftMaster {
-        RaftMaster { live: false, gone: Some(VoteLoss::Replaceable), ..voter(n) }
+        RaftMaster {
+            live: false,
+            gone: Some(VoteLoss::Replaceable),
+            ..voter(n)
+        }
     }
 
     fn removed(n: u64, live: bool) -> RaftMaster {
-        RaftMaster { live, gone: Some(VoteLoss::Removed), ..voter(n) }
+        RaftMaster {
+            live,
+            gone: Some(VoteLoss::Removed),
+            ..voter(n)
+        }
     }
 
     #[test]
     fn voters_grow_in_pairs_and_stop_at_five() {
         assert_eq!(target_voters(&[]), set(&[]));
-        assert_eq!(target_voters(&[voter(1), spare(2)]), set(&[1]), "two voters tolerate no more than one");
-        assert_eq!(target_voters(&[voter(1), spare(4), spare(2), spare(3)]), set(&[1, 2, 3]));
+        assert_eq!(
+            target_voters(&[voter(1), spare(2)]),
+            set(&[1]),
+            "two voters tolerate no more than one"
+        );
+        assert_eq!(
+            target_voters(&[voter(1), spare(4), spare(2), spare(3)]),
+            set(&[1, 2, 3])
+        );
         let three = [voter(1), voter(2), voter(3)];
-        assert_eq!(target_voters(&[&three[..], &[spare(4), spare(5)]].concat()), set(&[1, 2, 3, 4, 5]));
+        assert_eq!(
+            target_voters(&[&three[..], &[spare(4), spare(5)]].concat()),
+            set(&[1, 2, 3, 4, 5])
+        );
         let five = [&three[..], &[voter(4), voter(5), spare(6), spare(7)]].concat();
         assert_eq!(target_voters(&five), set(&[1, 2, 3, 4, 5]));
         assert_eq!(
@@ -163,7 +208,16 @@ mod tests {
             set(&[1, 2, 3]),
             "one makes the number odd"
         );
-        for unready in [RaftMaster { ready: false, ..spare(3) }, RaftMaster { live: false, ..spare(3) }] {
+        for unready in [
+            RaftMaster {
+                ready: false,
+                ..spare(3)
+            },
+            RaftMaster {
+                live: false,
+                ..spare(3)
+            },
+        ] {
             assert_eq!(target_voters(&[voter(1), spare(2), unready]), set(&[1]));
         }
     }
@@ -172,28 +226,72 @@ mod tests {
     fn a_voter_loses_its_vote_by_replacement_or_removal_only() {
         let two = [voter(1), voter(2)];
         let with = |more: &[RaftMaster]| target_voters(&[&two[..], more].concat());
-        assert_eq!(with(&[lost(3)]), set(&[1, 2, 3]), "no master can replace it");
-        assert_eq!(with(&[lost(3), spare(4), spare(5)]), set(&[1, 2, 4]), "one for one, before growth");
-        assert_eq!(with(&[RaftMaster { gone: None, ..lost(3) }, spare(4)]), set(&[1, 2, 3]), "it may come back");
+        assert_eq!(
+            with(&[lost(3)]),
+            set(&[1, 2, 3]),
+            "no master can replace it"
+        );
+        assert_eq!(
+            with(&[lost(3), spare(4), spare(5)]),
+            set(&[1, 2, 4]),
+            "one for one, before growth"
+        );
+        assert_eq!(
+            with(&[
+                RaftMaster {
+                    gone: None,
+                    ..lost(3)
+                },
+                spare(4)
+            ]),
+            set(&[1, 2, 3]),
+            "it may come back"
+        );
         assert_eq!(with(&[removed(3, false)]), set(&[1, 2]));
         assert_eq!(with(&[removed(3, false), spare(4)]), set(&[1, 2, 4]));
         // The removed master still answers, and without it there would be no majority.
-        let dead = RaftMaster { live: false, ..voter(2) };
-        assert_eq!(target_voters(&[voter(1), dead, removed(3, true)]), set(&[1, 2, 3]));
-        assert_eq!(target_voters(&[voter(1), dead, removed(3, true), spare(4)]), set(&[1, 2, 4]));
-        assert_eq!(target_voters(&[removed(1, true)]), set(&[1]), "the last voter stays");
+        let dead = RaftMaster {
+            live: false,
+            ..voter(2)
+        };
+        assert_eq!(
+            target_voters(&[voter(1), dead, removed(3, true)]),
+            set(&[1, 2, 3])
+        );
+        assert_eq!(
+            target_voters(&[voter(1), dead, removed(3, true), spare(4)]),
+            set(&[1, 2, 4])
+        );
+        assert_eq!(
+            target_voters(&[removed(1, true)]),
+            set(&[1]),
+            "the last voter stays"
+        );
         // The unreachable voter is replaced first.
-        assert_eq!(target_voters(&[removed(1, true), voter(2), lost(3), spare(4)]), set(&[1, 2, 4]));
+        assert_eq!(
+            target_voters(&[removed(1, true), voter(2), lost(3), spare(4)]),
+            set(&[1, 2, 4])
+        );
     }
 
     fn any_masters() -> impl Strategy<Value = Vec<RaftMaster>> {
-        let gone =
-            prop_oneof![4 => Just(None), 1 => Just(Some(VoteLoss::Replaceable)), 1 => Just(Some(VoteLoss::Removed))];
-        let one = (any::<bool>(), prop::bool::weighted(0.7), any::<bool>(), gone);
+        let gone = prop_oneof![4 => Just(None), 1 => Just(Some(VoteLoss::Replaceable)), 1 => Just(Some(VoteLoss::Removed))];
+        let one = (
+            any::<bool>(),
+            prop::bool::weighted(0.7),
+            any::<bool>(),
+            gone,
+        );
         prop::collection::vec(one, 0..9).prop_map(|all| {
             let numbered = (1..).zip(all);
             numbered
-                .map(|(n, (votes, live, ready, gone))| RaftMaster { node: NodeId(n), votes, live, ready, gone })
+                .map(|(n, (votes, live, ready, gone))| RaftMaster {
+                    node: NodeId(n),
+                    votes,
+                    live,
+                    ready,
+                    gone,
+                })
                 .collect()
         })
     }
@@ -203,7 +301,12 @@ mod tests {
     }
 
     fn is_live_majority(masters: &[RaftMaster], voters: &BTreeSet<NodeId>) -> bool {
-        masters.iter().filter(|m| m.live && voters.contains(&m.node)).count() * 2 > voters.len()
+        masters
+            .iter()
+            .filter(|m| m.live && voters.contains(&m.node))
+            .count()
+            * 2
+            > voters.len()
     }
 
     proptest! {
@@ -262,10 +365,22 @@ mod tests {
     fn a_learner_that_has_stored_nothing_does_not_hold_a_young_log() {
         let mut caught_up = CaughtUp::default();
         for _ in 0..50 {
-            assert!(caught_up.look(&[(NodeId(2), None), (NodeId(3), Some(2))], 3).is_empty());
+            assert!(
+                caught_up
+                    .look(&[(NodeId(2), None), (NodeId(3), Some(2))], 3)
+                    .is_empty()
+            );
         }
-        assert!(caught_up.look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3).is_empty(), "the round was too long");
-        assert_eq!(caught_up.look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3), set(&[3]));
+        assert!(
+            caught_up
+                .look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3)
+                .is_empty(),
+            "the round was too long"
+        );
+        assert_eq!(
+            caught_up.look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3),
+            set(&[3])
+        );
         // A learner that falls behind again stops being caught up.
         let mut counts = Vec::new();
         for _ in 0..20 {

@@ -56,7 +56,12 @@ const LOW_BYTES: u64 = 10 << 30;
 const UNREACHED_MS: u64 = 45_000;
 
 fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
-    Alert { name: name.into(), peer, message, since_ms: 0 }
+    Alert {
+        name: name.into(),
+        peer,
+        message,
+        since_ms: 0,
+    }
 }
 
 /// The problems that the cluster's status shows.
@@ -67,21 +72,37 @@ pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
                        over 150 ms apart need '--timing wan', see 'ipfs-kit cluster recover --help'";
         out.push(alert("no-leader", None, message.into()));
     }
-    for MemberStatus { peer, role, state, .. } in members {
+    for MemberStatus {
+        peer, role, state, ..
+    } in members
+    {
         let (name, remedy) = match (state.as_str(), role) {
-            ("lost", Role::Master) => {
-                ("member-lost", "start it again, or remove it ('ipfs-kit cluster remove') and let another master join")
-            }
+            ("lost", Role::Master) => (
+                "member-lost",
+                "start it again, or remove it ('ipfs-kit cluster remove') and let another master join",
+            ),
             ("lost", _) => (
                 "member-lost",
                 "start it again, or remove it ('ipfs-kit cluster remove'); keep its repo while it may have the only copy of a pin",
             ),
-            ("suspect", _) => ("member-silent", "it has been silent for some seconds; check its machine and network"),
+            ("suspect", _) => (
+                "member-silent",
+                "it has been silent for some seconds; check its machine and network",
+            ),
             _ => continue,
         };
-        out.push(alert(name, Some(*peer), format!("the {role} {peer} is {state}: {remedy}")));
+        out.push(alert(
+            name,
+            Some(*peer),
+            format!("the {role} {peer} is {state}: {remedy}"),
+        ));
     }
-    if members.iter().filter(|member| member.role == Role::Master).count() == 2 {
+    if members
+        .iter()
+        .filter(|member| member.role == Role::Master)
+        .count()
+        == 2
+    {
         let message = "there are two masters, and without the voting one nothing can change: let a third join";
         out.push(alert("two-masters", None, message.into()));
     }
@@ -116,9 +137,15 @@ pub(in crate::cluster) fn problems_with_wiped(
         "the others are no majority. Bring the old repos back, or stop a master that has its repo, run \
          'ipfs-kit cluster recover --confirm' there and start it again"
     };
-    let mut names: Vec<&str> = gone.iter().map(|member| wiped[&member.peer].as_str()).collect();
+    let mut names: Vec<&str> = gone
+        .iter()
+        .map(|member| wiped[&member.peer].as_str())
+        .collect();
     names.sort_unstable();
-    let message = format!("there is no leader, and masters are back with empty repos ({}): {remedy}", names.join(", "));
+    let message = format!(
+        "there is no leader, and masters are back with empty repos ({}): {remedy}",
+        names.join(", ")
+    );
 
     let mut out = problems(true, members);
     out.retain(|problem| gone.iter().all(|member| problem.peer != Some(member.peer)));
@@ -128,7 +155,9 @@ pub(in crate::cluster) fn problems_with_wiped(
 
 /// The problem of members that neither their names nor the paths of their repos tell apart, if there are several.
 pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
-    let [first, second, ..] = peers else { return None };
+    let [first, second, ..] = peers else {
+        return None;
+    };
     let message = format!(
         "{} members are called {name}, among them {first} and {second}: give each its own node.name, and remove those \
          that are gone ('ipfs-kit cluster remove')",
@@ -149,14 +178,17 @@ pub(in crate::cluster) fn stranded(count: usize, example: PeerId, cluster: Clust
 
 /// The problem of a worker whose build cannot copy pins.
 pub(in crate::cluster) fn outdated(peer: PeerId) -> Alert {
-    let message = format!("the worker {peer} runs an earlier ipfs-kit, which keeps no copies of pins: upgrade it");
+    let message = format!(
+        "the worker {peer} runs an earlier ipfs-kit, which keeps no copies of pins: upgrade it"
+    );
     alert("member-outdated", Some(peer), message)
 }
 
 /// The problem of a cluster that has its maximum of task records, many of them of `author`.
 pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
-    let refused =
-        author.map(|peer| format!(", and refuses tasks of {peer}, which has many of them")).unwrap_or_default();
+    let refused = author
+        .map(|peer| format!(", and refuses tasks of {peer}, which has many of them"))
+        .unwrap_or_default();
     let message = format!(
         "the cluster has its maximum of task records{refused}: each goes an hour after its task's deadline; submit large \
          numbers of tasks as jobs or with wait_ms, whose records go sooner"
@@ -179,9 +211,19 @@ pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
 
 impl UnreachedMasters {
     /// Takes the pairs of master and member that are unreached now; returns one problem for each master that stays unreached.
-    pub(in crate::cluster) fn update(&mut self, pairs: Vec<(PeerId, PeerId)>, now_ms: u64) -> Vec<Alert> {
-        self.0 = pairs.into_iter().map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms))).collect();
-        let lasting = self.0.iter().filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= UNREACHED_MS);
+    pub(in crate::cluster) fn update(
+        &mut self,
+        pairs: Vec<(PeerId, PeerId)>,
+        now_ms: u64,
+    ) -> Vec<Alert> {
+        self.0 = pairs
+            .into_iter()
+            .map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms)))
+            .collect();
+        let lasting = self
+            .0
+            .iter()
+            .filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= UNREACHED_MS);
         let by_master: BTreeMap<PeerId, PeerId> = lasting.map(|(pair, _)| *pair).collect();
         let problem = |(master, member)| {
             let message = format!(
@@ -205,49 +247,82 @@ pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
 
 /// Says how many pins are below their target, if any, and how many of them have no copy.
 pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<String> {
-    let without = if unavailable > 0 { format!(" ({unavailable} without any)") } else { String::new() };
+    let without = if unavailable > 0 {
+        format!(" ({unavailable} without any)")
+    } else {
+        String::new()
+    };
     let are = if pins == 1 { "pin is" } else { "pins are" };
     (pins > 0).then(|| format!("{pins} {are} below the target of copies{without}"))
 }
 
 /// The problem of pins below their target, in a cluster that may have too few members for it.
-pub(in crate::cluster) fn under_replicated(pins: u64, unavailable: u64, few_members: bool) -> Option<Alert> {
+pub(in crate::cluster) fn under_replicated(
+    pins: u64,
+    unavailable: u64,
+    few_members: bool,
+) -> Option<Alert> {
     let remedy = match few_members {
         true => "too few members can hold copies, so let another join or lower pins.target_copies",
         false => "'cluster pin status CID' says why",
     };
     let counts = lacking_copies(pins, unavailable)?;
-    let message = format!("{counts}: see 'ipfs-kit cluster pin ls --state under-replicated'; {remedy}");
+    let message =
+        format!("{counts}: see 'ipfs-kit cluster pin ls --state under-replicated'; {remedy}");
     Some(alert("pins-under-replicated", None, message))
 }
 
 /// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full worker does not: others
 /// make its copies, or another alert opens.
 pub(crate) fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
-    let of_worker = || members.iter().any(|member| Some(member.peer) == alert.peer && member.role == Role::Worker);
+    let of_worker = || {
+        members
+            .iter()
+            .any(|member| Some(member.peer) == alert.peer && member.role == Role::Worker)
+    };
     OF_THE_LEADER.contains(&alert.name.as_str()) && !(alert.name == "disk-low" && of_worker())
 }
 
 /// The problem of a drained member while it holds groups of pins.
 pub fn draining(peer: PeerId, groups: usize) -> Option<Alert> {
-    let message =
-        || format!("the drained {peer} still holds {groups} groups of pins: keep it running until others have them");
+    let message = || {
+        format!(
+            "the drained {peer} still holds {groups} groups of pins: keep it running until others have them"
+        )
+    };
     (groups > 0).then(|| alert("draining", Some(peer), message()))
 }
 
 /// The problem of a cluster with fewer members that can hold copies than a pin needs.
 pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
-    let message =
-        || format!("pins need {min} copies, but {holders} members can hold them: let a worker join, or undrain one");
+    let message = || {
+        format!(
+            "pins need {min} copies, but {holders} members can hold them: let a worker join, or undrain one"
+        )
+    };
     (holders < min).then(|| alert("few-holders", None, message()))
 }
 
 /// The problem of a member whose disk is nearly full, if it is.
 pub fn low_disk(member: &MemberResources) -> Option<Alert> {
-    let MemberResources { peer, resources: Resources { disk_free, disk_total, .. }, disk_trend, .. } = *member;
+    let MemberResources {
+        peer,
+        resources:
+            Resources {
+                disk_free,
+                disk_total,
+                ..
+            },
+        disk_trend,
+        ..
+    } = *member;
     let low = disk_total > 0 && disk_free < LOW_BYTES && disk_free < disk_total / 100 * LOW_PERCENT;
-    let soon = disk_trend.filter(|trend| *trend < 0).map(|trend| disk_free / trend.unsigned_abs());
-    let soon = soon.map(|hours| format!(", and is full in about {hours} hours if this continues")).unwrap_or_default();
+    let soon = disk_trend
+        .filter(|trend| *trend < 0)
+        .map(|trend| disk_free / trend.unsigned_abs());
+    let soon = soon
+        .map(|hours| format!(", and is full in about {hours} hours if this continues"))
+        .unwrap_or_default();
     let message = || {
         format!(
             "the disk of {peer} has {} MiB left{soon}: free some space there, raise its storage.max, or let another worker join and drain this one",
@@ -273,7 +348,11 @@ impl Alerts {
                 Some(known) => problem.since_ms = known.since_ms,
                 None => {
                     // One that comes from the leader has its time.
-                    problem.since_ms = if problem.since_ms == 0 { now_ms } else { problem.since_ms };
+                    problem.since_ms = if problem.since_ms == 0 {
+                        now_ms
+                    } else {
+                        problem.since_ms
+                    };
                     opened.push(problem.clone());
                 }
             }
@@ -298,8 +377,18 @@ mod tests {
     #[test]
     fn only_nearly_full_disks_are_a_problem() {
         let member = |free: u64, total: u64, disk_trend| {
-            let resources = Resources { disk_free: free << 30, disk_total: total << 30, ..Resources::default() };
-            MemberResources { peer: PeerId::random(), node: NodeId(1), role: Role::Worker, resources, disk_trend }
+            let resources = Resources {
+                disk_free: free << 30,
+                disk_total: total << 30,
+                ..Resources::default()
+            };
+            MemberResources {
+                peer: PeerId::random(),
+                node: NodeId(1),
+                role: Role::Worker,
+                resources,
+                disk_trend,
+            }
         };
         assert!(
             [(20, 1_000), (5, 20), (0, 0)]
@@ -307,18 +396,31 @@ mod tests {
                 .all(|(free, total)| low_disk(&member(free, total, None)).is_none())
         );
         let alert = low_disk(&member(4, 100, Some(-(1 << 30)))).unwrap();
-        assert!(alert.message.contains("4096 MiB left, and is full in about 4 hours"), "{}", alert.message);
+        assert!(
+            alert
+                .message
+                .contains("4096 MiB left, and is full in about 4 hours"),
+            "{}",
+            alert.message
+        );
     }
 
     #[test]
     fn a_master_is_unreachable_when_one_member_misses_it_for_long() {
-        let ([master, first, second], mut unreached) =
-            ([(); 3].map(|()| PeerId::random()), UnreachedMasters::default());
+        let ([master, first, second], mut unreached) = (
+            [(); 3].map(|()| PeerId::random()),
+            UnreachedMasters::default(),
+        );
         assert_eq!(unreached.update(vec![(master, first)], 0), []);
         assert_eq!(unreached.update(vec![(master, second)], UNREACHED_MS), []);
         let both = vec![(master, first), (master, second)];
-        let [alert] = &unreached.update(both.clone(), 2 * UNREACHED_MS)[..] else { panic!("not one alert") };
-        assert!(alert.peer == Some(master) && alert.message.contains(&second.to_string()), "{alert:?}");
+        let [alert] = &unreached.update(both.clone(), 2 * UNREACHED_MS)[..] else {
+            panic!("not one alert")
+        };
+        assert!(
+            alert.peer == Some(master) && alert.message.contains(&second.to_string()),
+            "{alert:?}"
+        );
         assert_eq!(unreached.update(both, 3 * UNREACHED_MS).len(), 1);
         assert_eq!(unreached.update(Vec::new(), 3 * UNREACHED_MS), []);
     }
@@ -327,19 +429,56 @@ mod tests {
     fn alerts_open_once_keep_their_time_and_close() {
         let member = |role, state: &str| {
             let (peer, addresses) = (PeerId::random(), Vec::new());
-            MemberStatus { peer, node: NodeId(1), role, state: state.into(), voter: true, addresses }
+            MemberStatus {
+                peer,
+                node: NodeId(1),
+                role,
+                state: state.into(),
+                voter: true,
+                addresses,
+            }
         };
-        let mut members = [member(Role::Master, "alive"), member(Role::Master, "alive"), member(Role::Worker, "lost")];
+        let mut members = [
+            member(Role::Master, "alive"),
+            member(Role::Master, "alive"),
+            member(Role::Worker, "lost"),
+        ];
         let mut alerts = Alerts::default();
-        let names = |alerts: &[Alert]| alerts.iter().map(|alert| alert.name.clone()).collect::<Vec<_>>();
+        let names = |alerts: &[Alert]| {
+            alerts
+                .iter()
+                .map(|alert| alert.name.clone())
+                .collect::<Vec<_>>()
+        };
         let (opened, closed) = alerts.update(problems(true, &members), 5);
-        assert_eq!((names(&opened), closed.len()), (vec!["member-lost".into(), "two-masters".into()], 0));
+        assert_eq!(
+            (names(&opened), closed.len()),
+            (vec!["member-lost".into(), "two-masters".into()], 0)
+        );
         members[2].state = "suspect".into();
         let (opened, closed) = alerts.update(problems(true, &members), 9);
-        assert_eq!((names(&opened), names(&closed)), (vec!["member-silent".into()], vec!["member-lost".into()]));
-        assert_eq!(alerts.open().iter().map(|alert| alert.since_ms).collect::<Vec<_>>(), [5, 9]);
+        assert_eq!(
+            (names(&opened), names(&closed)),
+            (vec!["member-silent".into()], vec!["member-lost".into()])
+        );
+        assert_eq!(
+            alerts
+                .open()
+                .iter()
+                .map(|alert| alert.since_ms)
+                .collect::<Vec<_>>(),
+            [5, 9]
+        );
         let (opened, closed) = alerts.update(problems(false, &members[..1]), 10);
-        assert_eq!((names(&opened), closed.len()), (vec!["no-leader".into()], 2));
-        assert!(alerts.open().iter().all(|alert| NAMES.contains(&alert.name.as_str())));
+        assert_eq!(
+            (names(&opened), closed.len()),
+            (vec!["no-leader".into()], 2)
+        );
+        assert!(
+            alerts
+                .open()
+                .iter()
+                .all(|alert| NAMES.contains(&alert.name.as_str()))
+        );
     }
 }

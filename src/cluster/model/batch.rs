@@ -56,7 +56,9 @@ impl Item for ReceiptBody {
 
     fn max_bytes(&self) -> usize {
         match self {
-            ReceiptBody::Outcome { error: Some(error), .. } => ITEM_BYTES + error.len(),
+            ReceiptBody::Outcome {
+                error: Some(error), ..
+            } => ITEM_BYTES + error.len(),
             _ => ITEM_BYTES,
         }
     }
@@ -85,7 +87,9 @@ pub fn check_count(count: usize) -> Result<(), SpecError> {
     if (1..=MAX_ITEMS).contains(&count) {
         return Ok(());
     }
-    Err(SpecError::Malformed { why: format!("a batch has 1 to {MAX_ITEMS} items, not {count}") })
+    Err(SpecError::Malformed {
+        why: format!("a batch has 1 to {MAX_ITEMS} items, not {count}"),
+    })
 }
 
 /// Items with their signer's certificate and one signature.
@@ -100,8 +104,14 @@ pub struct Batch<T> {
 impl<T: Item> Batch<T> {
     pub fn sign(items: Vec<T>, certificate: Certificate, key: &Keypair) -> Result<Self, SpecError> {
         let signed = root_message(&Tree::of(&items)?.root);
-        let signature = key.sign(&signed).map_err(|_| SpecError::Forged { signer: certificate.peer })?;
-        Ok(Batch { items, certificate, signature })
+        let signature = key.sign(&signed).map_err(|_| SpecError::Forged {
+            signer: certificate.peer,
+        })?;
+        Ok(Batch {
+            items,
+            certificate,
+            signature,
+        })
     }
 
     /// Checks that a member of `cluster` has signed exactly these items.
@@ -109,8 +119,14 @@ impl<T: Item> Batch<T> {
         self.certificate.verify(cluster, now_ms)?;
 
         let tree = Tree::of(&self.items)?;
-        if !signed_by(&self.certificate.peer_key, &root_message(&tree.root), &self.signature) {
-            return Err(SpecError::Forged { signer: self.certificate.peer });
+        if !signed_by(
+            &self.certificate.peer_key,
+            &root_message(&tree.root),
+            &self.signature,
+        ) {
+            return Err(SpecError::Forged {
+                signer: self.certificate.peer,
+            });
         }
         Ok(tree)
     }
@@ -119,15 +135,32 @@ impl<T: Item> Batch<T> {
 impl Batch<TaskSpec> {
     /// Checks that the author of all specs has signed the batch, and gives each its proof. Their limits and deadlines
     /// are left to the caller, which refuses them one by one.
-    pub fn into_specs(self, cluster: &ClusterId, now_ms: u64) -> Result<Vec<(TaskId, SignedSpec)>, SpecError> {
-        if let Some(foreign) = self.items.iter().find(|spec| spec.author != self.certificate.peer) {
-            return Err(SpecError::Forged { signer: foreign.author });
+    pub fn into_specs(
+        self,
+        cluster: &ClusterId,
+        now_ms: u64,
+    ) -> Result<Vec<(TaskId, SignedSpec)>, SpecError> {
+        if let Some(foreign) = self
+            .items
+            .iter()
+            .find(|spec| spec.author != self.certificate.peer)
+        {
+            return Err(SpecError::Forged {
+                signer: foreign.author,
+            });
         }
         let tree = self.verify(cluster, now_ms)?;
 
         let proven = |(at, spec): (usize, TaskSpec)| {
             let signature = tree.proof(at, &self.signature);
-            (TaskId(tree.leaf(at)), SignedSpec { spec, certificate: self.certificate.clone(), signature })
+            (
+                TaskId(tree.leaf(at)),
+                SignedSpec {
+                    spec,
+                    certificate: self.certificate.clone(),
+                    signature,
+                },
+            )
         };
         Ok(self.items.into_iter().enumerate().map(proven).collect())
     }
@@ -135,7 +168,11 @@ impl Batch<TaskSpec> {
 
 impl Batch<ReceiptBody> {
     /// Checks that a master has signed the batch, and gives each receipt its proof.
-    pub fn into_receipts(self, cluster: &ClusterId, now_ms: u64) -> Result<Vec<Receipt>, SpecError> {
+    pub fn into_receipts(
+        self,
+        cluster: &ClusterId,
+        now_ms: u64,
+    ) -> Result<Vec<Receipt>, SpecError> {
         self.certificate.require(Role::Master)?;
         let tree = self.verify(cluster, now_ms)?;
 
@@ -165,7 +202,10 @@ impl Tree {
             let parents = level.chunks(2).map(parent).collect();
             levels.push(std::mem::replace(&mut level, parents));
         }
-        Ok(Tree { levels, root: level[0] })
+        Ok(Tree {
+            levels,
+            root: level[0],
+        })
     }
 
     fn leaf(&self, at: usize) -> Hash {
@@ -190,7 +230,12 @@ impl Tree {
 }
 
 fn node(left: &[u8], right: &[u8]) -> Hash {
-    Sha256::new().chain_update([NODE]).chain_update(left).chain_update(right).finalize().into()
+    Sha256::new()
+        .chain_update([NODE])
+        .chain_update(left)
+        .chain_update(right)
+        .finalize()
+        .into()
 }
 
 fn root_message(root: &Hash) -> Vec<u8> {
@@ -204,20 +249,26 @@ pub fn is_proof(signature: &[u8]) -> bool {
 
 /// As [`signed_by`], but `signature` may be a proof.
 pub(super) fn signed_or_proven(public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
-    let Some(proof) = signature.strip_prefix(PROOF_TAG) else { return signed_by(public_key, message, signature) };
+    let Some(proof) = signature.strip_prefix(PROOF_TAG) else {
+        return signed_by(public_key, message, signature);
+    };
     follow(Sha256::digest(message).into(), proof)
         .is_some_and(|(root, signature)| signed_by(public_key, &root_message(&root), signature))
 }
 
 /// The root to which a proof leads from a leaf, and the signature behind the path.
 fn follow(leaf: Hash, proof: &[u8]) -> Option<(Hash, &[u8])> {
-    let (steps, rest) = proof.split_first().filter(|(steps, _)| u32::from(**steps) <= MAX_ITEMS.ilog2())?;
+    let (steps, rest) = proof
+        .split_first()
+        .filter(|(steps, _)| u32::from(**steps) <= MAX_ITEMS.ilog2())?;
     let (path, signature) = rest.split_at_checked(usize::from(*steps) * STEP_BYTES)?;
 
-    let root = path.chunks(STEP_BYTES).try_fold(leaf, |hash, step| match step {
-        [LEFT, sibling @ ..] => Some(node(sibling, &hash)),
-        [RIGHT, sibling @ ..] => Some(node(&hash, sibling)),
-        _ => None,
-    })?;
+    let root = path
+        .chunks(STEP_BYTES)
+        .try_fold(leaf, |hash, step| match step {
+            [LEFT, sibling @ ..] => Some(node(sibling, &hash)),
+            [RIGHT, sibling @ ..] => Some(node(&hash, sibling)),
+            _ => None,
+        })?;
     Some((root, signature))
 }

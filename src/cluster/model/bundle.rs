@@ -41,7 +41,8 @@ pub(crate) struct Manifest {
 
 impl Manifest {
     pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let manifest: Manifest = serde_json::from_slice(json).map_err(|error| format!("{MANIFEST}: {error}"))?;
+        let manifest: Manifest =
+            serde_json::from_slice(json).map_err(|error| format!("{MANIFEST}: {error}"))?;
         manifest.check().map(|()| manifest)
     }
 
@@ -51,39 +52,73 @@ impl Manifest {
 
     pub fn check(&self) -> Result<(), String> {
         if self.to_json().len() > MAX_MANIFEST_BYTES {
-            return Err("a program's arguments and variables have at most 64 KiB; pass more by --with".into());
+            return Err(
+                "a program's arguments and variables have at most 64 KiB; pass more by --with"
+                    .into(),
+            );
         }
-        if self.entry.contains(char::is_control) || self.entry.split('/').any(|name| matches!(name, "" | "." | "..")) {
-            return Err(format!("the entry point {:?} is not a path inside the program's folder", self.entry));
+        if self.entry.contains(char::is_control)
+            || self
+                .entry
+                .split('/')
+                .any(|name| matches!(name, "" | "." | ".."))
+        {
+            return Err(format!(
+                "the entry point {:?} is not a path inside the program's folder",
+                self.entry
+            ));
         }
-        if self.args.iter().chain(self.env.values()).any(|text| text.contains('\0')) {
-            return Err("a program's arguments and variables cannot contain a NUL character".into());
+        if self
+            .args
+            .iter()
+            .chain(self.env.values())
+            .any(|text| text.contains('\0'))
+        {
+            return Err(
+                "a program's arguments and variables cannot contain a NUL character".into(),
+            );
         }
 
         for name in self.env.keys() {
-            if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-                return Err(format!("{name:?} is not a variable's name; use letters, digits and '_'"));
+            if name.is_empty()
+                || !name
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+            {
+                return Err(format!(
+                    "{name:?} is not a variable's name; use letters, digits and '_'"
+                ));
             }
             // The worker finds an attempt's processes by the first two.
             if name == "HOME" || name == "TMPDIR" || name.starts_with("IPFS_KIT_") {
-                return Err(format!("the variable {name} is set by the worker; choose another name"));
+                return Err(format!(
+                    "the variable {name} is set by the worker; choose another name"
+                ));
             }
         }
         Ok(())
     }
 
     /// The needs of a task that runs the bundle with these environments.
-    pub fn needs<'a>(&self, environments: impl Iterator<Item = &'a String>) -> Result<Vec<String>, String> {
+    pub fn needs<'a>(
+        &self,
+        environments: impl Iterator<Item = &'a String>,
+    ) -> Result<Vec<String>, String> {
         let mut needs = Vec::new();
         for name in environments {
             let need = feature(name);
-            if !name.starts_with(ENVIRONMENT) || name.contains('=') || need.parse::<Feature>().is_err() {
+            if !name.starts_with(ENVIRONMENT)
+                || name.contains('=')
+                || need.parse::<Feature>().is_err()
+            {
                 return Err(format!("{name:?} is not the name of an environment"));
             }
             needs.push(need);
         }
         if needs.len() > MAX_ENVIRONMENTS {
-            return Err(format!("a bundle has libraries for at most {MAX_ENVIRONMENTS} kinds of Python"));
+            return Err(format!(
+                "a bundle has libraries for at most {MAX_ENVIRONMENTS} kinds of Python"
+            ));
         }
 
         if needs.is_empty() && self.python {
@@ -123,7 +158,12 @@ impl Python {
 
 impl fmt::Display for Python {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Python {} on {}", self.version_text(), self.platform.escape_debug())
+        write!(
+            f,
+            "Python {} on {}",
+            self.version_text(),
+            self.platform.escape_debug()
+        )
     }
 }
 

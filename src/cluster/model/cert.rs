@@ -34,7 +34,8 @@ pub(super) fn message<T: Serialize>(tag: &[u8], value: &T) -> Vec<u8> {
 
 /// Whether `signature` is by the holder of `public_key` (protobuf encoding) over `message`.
 pub(super) fn signed_by(public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
-    libp2p::identity::PublicKey::try_decode_protobuf(public_key).is_ok_and(|key| key.verify(message, signature))
+    libp2p::identity::PublicKey::try_decode_protobuf(public_key)
+        .is_ok_and(|key| key.verify(message, signature))
 }
 
 /// The private key of a cluster. Only masters hold it.
@@ -50,7 +51,8 @@ impl fmt::Debug for ClusterKey {
 impl ClusterKey {
     /// The key made from 32 random bytes.
     pub fn from_seed(mut seed: [u8; 32]) -> Self {
-        let key = Keypair::ed25519_from_bytes(&mut seed[..]).expect("any 32 bytes are an Ed25519 secret");
+        let key =
+            Keypair::ed25519_from_bytes(&mut seed[..]).expect("any 32 bytes are an Ed25519 secret");
         ClusterKey(key)
     }
 
@@ -61,7 +63,9 @@ impl ClusterKey {
 
     /// The key in libp2p's protobuf encoding; secret.
     pub fn to_bytes(&self) -> Vec<u8> {
-        self.0.to_protobuf_encoding().expect("Ed25519 keys can be encoded")
+        self.0
+            .to_protobuf_encoding()
+            .expect("Ed25519 keys can be encoded")
     }
 
     /// The public half in libp2p's protobuf encoding.
@@ -76,13 +80,24 @@ impl ClusterKey {
 
     /// Signs a certificate for `subject`. A master's never expires; any other ends 30 days after `now_ms`.
     pub fn certify(&self, subject: Subject, now_ms: u64) -> Certificate {
-        let expires_ms = (subject.role != Role::Master).then(|| now_ms.saturating_add(CERTIFICATE_MS));
+        let expires_ms =
+            (subject.role != Role::Master).then(|| now_ms.saturating_add(CERTIFICATE_MS));
         self.certify_until(subject, now_ms, expires_ms)
     }
 
     /// Signs a certificate that expires at `expires_ms`.
-    pub fn certify_until(&self, subject: Subject, now_ms: u64, expires_ms: Option<u64>) -> Certificate {
-        let Subject { peer_key, node, role, epoch } = subject;
+    pub fn certify_until(
+        &self,
+        subject: Subject,
+        now_ms: u64,
+        expires_ms: Option<u64>,
+    ) -> Certificate {
+        let Subject {
+            peer_key,
+            node,
+            role,
+            epoch,
+        } = subject;
         let mut certificate = Certificate {
             cluster_key: self.public(),
             peer: peer_key.to_peer_id(),
@@ -141,7 +156,10 @@ pub struct Certificate {
 
 impl Certificate {
     fn message(&self) -> Vec<u8> {
-        let unsigned = Certificate { signature: Vec::new(), ..self.clone() };
+        let unsigned = Certificate {
+            signature: Vec::new(),
+            ..self.clone()
+        };
         message(TAG, &unsigned)
     }
 
@@ -154,9 +172,15 @@ impl Certificate {
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), CertError> {
         let found = self.cluster();
         if found != *cluster {
-            return Err(CertError::Foreign { expected: *cluster, found });
+            return Err(CertError::Foreign {
+                expected: *cluster,
+                found,
+            });
         }
-        let forged = |why| CertError::Forged { peer: self.peer, why };
+        let forged = |why| CertError::Forged {
+            peer: self.peer,
+            why,
+        };
         let verified = || VERIFIED.lock().unwrap_or_else(PoisonError::into_inner);
         if verified().get(&self.peer) != Some(self) {
             if !signed_by(&self.cluster_key, &self.message(), &self.signature) {
@@ -170,17 +194,30 @@ impl Certificate {
             verified().put(self.peer, self.clone());
         }
         match self.expires_ms {
-            Some(expires_ms) if expires_ms <= now_ms => Err(CertError::Expired { peer: self.peer, expires_ms }),
-            None if self.role != Role::Master => Err(forged("only masters' certificates have no end")),
+            Some(expires_ms) if expires_ms <= now_ms => Err(CertError::Expired {
+                peer: self.peer,
+                expires_ms,
+            }),
+            None if self.role != Role::Master => {
+                Err(forged("only masters' certificates have no end"))
+            }
             _ => Ok(()),
         }
     }
 
     /// As [`Certificate::verify`], and checks that it belongs to `peer`, which presented it.
-    pub fn verify_shown_by(&self, peer: PeerId, cluster: &ClusterId, now_ms: u64) -> Result<(), CertError> {
+    pub fn verify_shown_by(
+        &self,
+        peer: PeerId,
+        cluster: &ClusterId,
+        now_ms: u64,
+    ) -> Result<(), CertError> {
         self.verify(cluster, now_ms)?;
         if self.peer != peer {
-            return Err(CertError::WrongPeer { peer: self.peer, shown_by: Box::new(peer) });
+            return Err(CertError::WrongPeer {
+                peer: self.peer,
+                shown_by: Box::new(peer),
+            });
         }
         Ok(())
     }
@@ -188,7 +225,11 @@ impl Certificate {
     /// Checks that it certifies `role`.
     pub fn require(&self, role: Role) -> Result<(), CertError> {
         if self.role != role {
-            return Err(CertError::WrongRole { peer: self.peer, role: self.role, needed: role });
+            return Err(CertError::WrongRole {
+                peer: self.peer,
+                role: self.role,
+                needed: role,
+            });
         }
         Ok(())
     }
@@ -204,7 +245,12 @@ mod tests {
 
     fn sample(role: Role) -> (ClusterKey, Certificate) {
         let cluster = ClusterKey::from_seed([9; 32]);
-        let subject = Subject { peer_key: key(1).public(), node: Some(NodeId::new(1, 7)), role, epoch: 1 };
+        let subject = Subject {
+            peer_key: key(1).public(),
+            node: Some(NodeId::new(1, 7)),
+            role,
+            epoch: 1,
+        };
         let certificate = cluster.certify(subject, 1_000);
         (cluster, certificate)
     }
@@ -213,15 +259,23 @@ mod tests {
     fn a_certificate_is_believed_for_its_cluster_and_its_time_only() {
         let (cluster, certificate) = sample(Role::Worker);
         certificate.verify(&cluster.id(), 1_000).unwrap();
-        certificate.verify_shown_by(key(1).public().to_peer_id(), &cluster.id(), 2_000).unwrap();
+        certificate
+            .verify_shown_by(key(1).public().to_peer_id(), &cluster.id(), 2_000)
+            .unwrap();
         let shown = certificate.verify_shown_by(key(2).public().to_peer_id(), &cluster.id(), 2_000);
         assert!(matches!(shown, Err(CertError::WrongPeer { .. })));
         let late = certificate.verify(&cluster.id(), 1_000 + CERTIFICATE_MS);
         assert!(matches!(late, Err(CertError::Expired { .. })));
         let other = ClusterKey::from_seed([8; 32]).id();
-        assert!(matches!(certificate.verify(&other, 1_000), Err(CertError::Foreign { .. })));
+        assert!(matches!(
+            certificate.verify(&other, 1_000),
+            Err(CertError::Foreign { .. })
+        ));
         assert!(certificate.require(Role::Worker).is_ok());
-        assert!(matches!(certificate.require(Role::Master), Err(CertError::WrongRole { .. })));
+        assert!(matches!(
+            certificate.require(Role::Master),
+            Err(CertError::WrongRole { .. })
+        ));
         let (cluster, master) = sample(Role::Master);
         master.verify(&cluster.id(), u64::MAX).unwrap();
     }
@@ -250,8 +304,18 @@ mod tests {
             assert!(bad.verify(&cluster.id(), 2_000).is_err(), "change {i}");
         }
         // Even the cluster's own key cannot make a worker's certificate that never ends.
-        let subject = Subject { peer_key: key(1).public(), node: None, role: Role::Leecher, epoch: 1 };
-        assert!(cluster.certify_until(subject, 0, None).verify(&cluster.id(), 1).is_err());
+        let subject = Subject {
+            peer_key: key(1).public(),
+            node: None,
+            role: Role::Leecher,
+            epoch: 1,
+        };
+        assert!(
+            cluster
+                .certify_until(subject, 0, None)
+                .verify(&cluster.id(), 1)
+                .is_err()
+        );
     }
 
     #[test]
@@ -261,7 +325,10 @@ mod tests {
         assert!(bytes.len() < 400, "{}", bytes.len());
         let back: Certificate = cbor::from_slice(&bytes, 1024).unwrap();
         assert_eq!(back, certificate);
-        assert_eq!(ClusterKey::from_bytes(&cluster.to_bytes()).unwrap().id(), cluster.id());
+        assert_eq!(
+            ClusterKey::from_bytes(&cluster.to_bytes()).unwrap().id(),
+            cluster.id()
+        );
         assert!(!format!("{cluster:?}").contains("secret"));
     }
 }

@@ -79,17 +79,27 @@ impl Clocks {
     pub fn watch(&mut self, own: bool, masters: impl IntoIterator<Item = PeerId>) {
         let known = std::mem::take(&mut self.masters);
         self.own = own;
-        self.masters =
-            masters.into_iter().map(|peer| (peer, known.get(&peer).copied().unwrap_or(MasterClock::Unheard))).collect();
+        self.masters = masters
+            .into_iter()
+            .map(|peer| {
+                (
+                    peer,
+                    known.get(&peer).copied().unwrap_or(MasterClock::Unheard),
+                )
+            })
+            .collect();
     }
 
     /// Records a master's clocks; `None` when its version reports none.
     pub fn record_reading(&mut self, peer: PeerId, reading: Option<ClockReading>, boot_ms: u64) {
         if let Some(master) = self.masters.get_mut(&peer) {
             *master = match reading {
-                Some(ClockReading { clock_ms, log_ms, .. }) => {
-                    MasterClock::Heard { clock: difference(clock_ms, boot_ms), log: difference(log_ms, boot_ms) }
-                }
+                Some(ClockReading {
+                    clock_ms, log_ms, ..
+                }) => MasterClock::Heard {
+                    clock: difference(clock_ms, boot_ms),
+                    log: difference(log_ms, boot_ms),
+                },
                 None => MasterClock::Unsupported,
             };
         }
@@ -97,15 +107,21 @@ impl Clocks {
 
     /// Whether a majority of the masters has answered.
     pub fn settled(&self) -> bool {
-        let heard = self.masters.values().filter(|m| **m != MasterClock::Unheard).count();
+        let heard = self
+            .masters
+            .values()
+            .filter(|m| **m != MasterClock::Unheard)
+            .count();
         2 * (heard + usize::from(self.own)) > self.masters.len() + usize::from(self.own)
     }
 
     fn heard(&self) -> impl Iterator<Item = (PeerId, i64, i64)> {
-        self.masters.iter().filter_map(|(peer, master)| match master {
-            MasterClock::Heard { clock, log } => Some((*peer, *clock, *log)),
-            _ => None,
-        })
+        self.masters
+            .iter()
+            .filter_map(|(peer, master)| match master {
+                MasterClock::Heard { clock, log } => Some((*peer, *clock, *log)),
+                _ => None,
+            })
     }
 
     fn majority_ms(&self, now: LocalTime) -> u64 {
@@ -116,7 +132,11 @@ impl Clocks {
     /// The cluster's clock: this node's own unless it is off by more than [`MAX_SKEW_MS`].
     pub fn clock_ms(&self, now: LocalTime) -> u64 {
         let majority = self.majority_ms(now);
-        if now.unix_ms.abs_diff(majority) <= MAX_SKEW_MS { now.unix_ms } else { majority }
+        if now.unix_ms.abs_diff(majority) <= MAX_SKEW_MS {
+            now.unix_ms
+        } else {
+            majority
+        }
     }
 
     /// How far this node's clock is ahead of the cluster's, or behind when negative.
@@ -127,12 +147,20 @@ impl Clocks {
     /// How far the other masters' known clocks are ahead of the cluster's.
     pub fn masters_ahead_ms(&self, now: LocalTime) -> Vec<(PeerId, i64)> {
         let majority = self.majority_ms(now);
-        self.heard().map(|(peer, clock, _)| (peer, difference(at(clock, now.boot_ms), majority))).collect()
+        self.heard()
+            .map(|(peer, clock, _)| (peer, difference(at(clock, now.boot_ms), majority)))
+            .collect()
     }
 
     /// The log's time as the masters report it, for members without a log.
     pub fn reported_log_ms(&self, now: LocalTime) -> u64 {
-        reached(self.heard().map(|(_, _, log)| at(log, now.boot_ms)).collect()).unwrap_or(0).max(self.clock_ms(now))
+        reached(
+            self.heard()
+                .map(|(_, _, log)| at(log, now.boot_ms))
+                .collect(),
+        )
+        .unwrap_or(0)
+        .max(self.clock_ms(now))
     }
 
     /// The log's time, which the next entry carries; `applied_ms` is the time of the last applied entry.
@@ -160,7 +188,10 @@ mod tests {
     }
 
     fn now(after_ms: u64, wrong_ms: i64) -> LocalTime {
-        LocalTime { unix_ms: (T + after_ms).saturating_add_signed(wrong_ms), boot_ms: 5_000 + after_ms }
+        LocalTime {
+            unix_ms: (T + after_ms).saturating_add_signed(wrong_ms),
+            boot_ms: 5_000 + after_ms,
+        }
     }
 
     /// A master whose clock is `own` ahead, among masters whose clocks are `others` ahead.
@@ -170,7 +201,15 @@ mod tests {
         clocks.watch(true, peers[..others.len()].iter().copied());
         for (peer, ahead) in peers.iter().zip(others) {
             let clock_ms = T.saturating_add_signed(*ahead);
-            clocks.record_reading(*peer, Some(ClockReading { clock_ms, cluster_ms: T, log_ms: clock_ms }), now.boot_ms);
+            clocks.record_reading(
+                *peer,
+                Some(ClockReading {
+                    clock_ms,
+                    cluster_ms: T,
+                    log_ms: clock_ms,
+                }),
+                now.boot_ms,
+            );
         }
         (clocks, now)
     }
@@ -178,17 +217,35 @@ mod tests {
     #[test]
     fn one_wrong_clock_does_not_change_the_clusters_time() {
         for wrong in [5 * HOUR, -5 * HOUR, 1000 * 24 * HOUR] {
-            for (own, others) in
-                [(wrong, vec![0, 0]), (0, vec![wrong, 0]), (0, vec![0, wrong, 0, 0]), (wrong, vec![0; 4])]
-            {
+            for (own, others) in [
+                (wrong, vec![0, 0]),
+                (0, vec![wrong, 0]),
+                (0, vec![0, wrong, 0, 0]),
+                (wrong, vec![0; 4]),
+            ] {
                 let (mut clocks, now) = master(own, &others);
-                assert_eq!((clocks.clock_ms(now), clocks.log_ms(now, 0)), (T, T), "{own} {others:?}");
+                assert_eq!(
+                    (clocks.clock_ms(now), clocks.log_ms(now, 0)),
+                    (T, T),
+                    "{own} {others:?}"
+                );
                 assert_eq!(clocks.ahead_ms(now), own);
-                assert_eq!(clocks.masters_ahead_ms(now).iter().map(|(_, ms)| *ms).collect::<Vec<_>>(), others);
+                assert_eq!(
+                    clocks
+                        .masters_ahead_ms(now)
+                        .iter()
+                        .map(|(_, ms)| *ms)
+                        .collect::<Vec<_>>(),
+                    others
+                );
             }
         }
         // Of two, the one that is ahead moves nothing either.
-        assert_eq!([master(5 * HOUR, &[0]), master(0, &[5 * HOUR])].map(|(clocks, now)| clocks.clock_ms(now)), [T, T]);
+        assert_eq!(
+            [master(5 * HOUR, &[0]), master(0, &[5 * HOUR])]
+                .map(|(clocks, now)| clocks.clock_ms(now)),
+            [T, T]
+        );
     }
 
     #[test]
@@ -197,9 +254,15 @@ mod tests {
         assert_eq!(clocks.clock_ms(now), T + 20_000);
         let (clocks, now) = master(5 * HOUR, &[]);
         assert!(clocks.settled());
-        assert_eq!((clocks.clock_ms(now), clocks.ahead_ms(now)), (now.unix_ms, 0));
+        assert_eq!(
+            (clocks.clock_ms(now), clocks.ahead_ms(now)),
+            (now.unix_ms, 0)
+        );
         let clocks = Clocks::default();
-        assert_eq!((clocks.clock_ms(now), clocks.reported_log_ms(now)), (now.unix_ms, now.unix_ms));
+        assert_eq!(
+            (clocks.clock_ms(now), clocks.reported_log_ms(now)),
+            (now.unix_ms, now.unix_ms)
+        );
     }
 
     #[test]
@@ -209,11 +272,23 @@ mod tests {
         assert!(!clocks.settled());
         clocks.record_reading(peers[0], None, 0);
         assert!(clocks.settled());
-        assert_eq!(clocks.clock_ms(now(0, HOUR)), now(0, HOUR).unix_ms, "no other master reports a clock");
+        assert_eq!(
+            clocks.clock_ms(now(0, HOUR)),
+            now(0, HOUR).unix_ms,
+            "no other master reports a clock"
+        );
         // A new master has not answered yet; the clocks of the others stay known.
         clocks.watch(true, peers.iter().copied());
         assert!(!clocks.settled());
-        clocks.record_reading(peers[3], Some(ClockReading { clock_ms: T, cluster_ms: T, log_ms: T }), 5_000);
+        clocks.record_reading(
+            peers[3],
+            Some(ClockReading {
+                clock_ms: T,
+                cluster_ms: T,
+                log_ms: T,
+            }),
+            5_000,
+        );
         assert!(clocks.settled());
         assert_eq!(clocks.clock_ms(now(0, HOUR)), T);
     }
@@ -232,14 +307,23 @@ mod tests {
         let ahead = T + HOUR as u64;
         assert_eq!(clocks.log_ms(at, ahead), ahead);
         assert_eq!(clocks.log_ms(now(60_000, 0), ahead), ahead + 30_000);
-        assert_eq!(clocks.log_ms(now(60_000, 0), ahead + 30_000), ahead + 30_000);
-        assert_eq!(clocks.log_ms(now(HOUR as u64, 0), ahead), ahead + HOUR as u64 / 2);
+        assert_eq!(
+            clocks.log_ms(now(60_000, 0), ahead + 30_000),
+            ahead + 30_000
+        );
+        assert_eq!(
+            clocks.log_ms(now(HOUR as u64, 0), ahead),
+            ahead + HOUR as u64 / 2
+        );
         // Two hours later the clock has caught up, and after days without entries the log's time is the clock's.
         let later = now(3 * HOUR as u64, 0);
         assert_eq!(clocks.log_ms(later, ahead), later.unix_ms);
         let days = now(100 * HOUR as u64, 0);
         assert_eq!(clocks.log_ms(days, ahead), days.unix_ms);
-        assert_eq!(clocks.log_ms(now(100 * HOUR as u64, -HOUR), days.unix_ms), days.unix_ms);
+        assert_eq!(
+            clocks.log_ms(now(100 * HOUR as u64, -HOUR), days.unix_ms),
+            days.unix_ms
+        );
     }
 
     #[test]
@@ -247,10 +331,21 @@ mod tests {
         let (mut clocks, peers) = (Clocks::default(), peers());
         clocks.watch(false, peers[..3].iter().copied());
         for (peer, log_ms) in peers.iter().zip([T + 9, T + 9, T]) {
-            clocks.record_reading(*peer, Some(ClockReading { clock_ms: T, cluster_ms: T, log_ms }), 5_000);
+            clocks.record_reading(
+                *peer,
+                Some(ClockReading {
+                    clock_ms: T,
+                    cluster_ms: T,
+                    log_ms,
+                }),
+                5_000,
+            );
         }
         let wrong = now(1_000, -3 * HOUR);
-        assert_eq!((clocks.clock_ms(wrong), clocks.ahead_ms(wrong)), (T + 1_000, -3 * HOUR));
+        assert_eq!(
+            (clocks.clock_ms(wrong), clocks.ahead_ms(wrong)),
+            (T + 1_000, -3 * HOUR)
+        );
         assert_eq!(clocks.reported_log_ms(wrong), T + 1_009);
     }
 }

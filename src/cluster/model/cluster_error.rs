@@ -13,10 +13,14 @@ use crate::net::NetError;
 #[non_exhaustive]
 pub enum ClusterError {
     /// The node is in no cluster.
-    #[error("this node is not in a cluster; use `ipfs-kit cluster init`, or `daemon --join ADDR --token T --role R`")]
+    #[error(
+        "this node is not in a cluster; use `ipfs-kit cluster init`, or `daemon --join ADDR --token T --role R`"
+    )]
     NotMember,
     /// The node is in a cluster already.
-    #[error("this node is already a {role} of cluster {cluster}; use another repo to join another cluster")]
+    #[error(
+        "this node is already a {role} of cluster {cluster}; use another repo to join another cluster"
+    )]
     AlreadyMember {
         /// Its cluster.
         cluster: ClusterId,
@@ -176,7 +180,10 @@ impl From<NetError> for ClusterError {
 
 /// An error of the state or of a store.
 pub(crate) fn storage(e: impl HasKind) -> ClusterError {
-    ClusterError::Storage { kind: e.kind(), message: e.to_string() }
+    ClusterError::Storage {
+        kind: e.kind(),
+        message: e.to_string(),
+    }
 }
 
 impl HasKind for ClusterError {
@@ -188,7 +195,9 @@ impl HasKind for ClusterError {
             | ClusterError::Level { .. }
             | ClusterError::Outdated { .. } => Kind::Invalid,
             ClusterError::AlreadyMember { .. } | ClusterError::Identity { .. } => Kind::Conflict,
-            ClusterError::NoLeader { .. } | ClusterError::JoinFailed { .. } | ClusterError::Stopped => Kind::Offline,
+            ClusterError::NoLeader { .. }
+            | ClusterError::JoinFailed { .. }
+            | ClusterError::Stopped => Kind::Offline,
             ClusterError::Token(e) => e.kind(),
             ClusterError::Clock { .. } => Kind::Denied,
             ClusterError::Certificate(e) => e.kind(),
@@ -197,7 +206,9 @@ impl HasKind for ClusterError {
             ClusterError::Timeout { .. } => Kind::Timeout,
             ClusterError::Refused { kind, .. } | ClusterError::Storage { kind, .. } => *kind,
             ClusterError::Frame(FrameError::Io(_)) => Kind::Offline,
-            ClusterError::Protocol { .. } | ClusterError::Frame(_) | ClusterError::Cbor(_) => Kind::Invalid,
+            ClusterError::Protocol { .. } | ClusterError::Frame(_) | ClusterError::Cbor(_) => {
+                Kind::Invalid
+            }
             ClusterError::Busy { .. } => Kind::Busy,
             ClusterError::Membership { .. } => Kind::Corrupt,
             ClusterError::Raft { .. } => Kind::Bug,
@@ -217,14 +228,25 @@ impl ClusterError {
 
     /// Whether the removed member that a refusal names is this one.
     pub(crate) fn is_removal_of(&self, peer: PeerId, node: Option<NodeId>) -> bool {
-        let ClusterError::Refused { kind: Kind::Denied, message } = self else { return false };
-        let Some(named) = message.strip_suffix(REMOVED) else { return false };
+        let ClusterError::Refused {
+            kind: Kind::Denied,
+            message,
+        } = self
+        else {
+            return false;
+        };
+        let Some(named) = message.strip_suffix(REMOVED) else {
+            return false;
+        };
         named == peer.to_string() || node.is_some_and(|node| named == format!("member {node}"))
     }
 
     /// The error as it is sent to the caller.
     pub fn to_wire(&self) -> WireError {
-        WireError { kind: self.kind(), message: self.to_string() }
+        WireError {
+            kind: self.kind(),
+            message: self.to_string(),
+        }
     }
 }
 
@@ -239,10 +261,16 @@ pub struct WireError {
 
 impl From<WireError> for ClusterError {
     fn from(e: WireError) -> Self {
-        ClusterError::Refused { kind: e.kind, message: e.message }
+        ClusterError::Refused {
+            kind: e.kind,
+            message: e.message,
+        }
     }
 }
 
 pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
-    ClusterError::Refused { kind, message: message.into() }
+    ClusterError::Refused {
+        kind,
+        message: message.into(),
+    }
 }

@@ -101,10 +101,14 @@ pub enum TokenError {
         cluster: ClusterId,
     },
     /// It was not made by a master of this cluster, or its proof is wrong.
-    #[error("the join token was not made by this cluster, or was altered; copy it whole from the master")]
+    #[error(
+        "the join token was not made by this cluster, or was altered; copy it whole from the master"
+    )]
     Forged,
     /// It does not admit the requested role.
-    #[error("the join token admits a {ceiling} at most, not a {wanted}; make one with `--role {wanted}`")]
+    #[error(
+        "the join token admits a {ceiling} at most, not a {wanted}; make one with `--role {wanted}`"
+    )]
     Role {
         /// The highest role it admits.
         ceiling: Role,
@@ -178,7 +182,9 @@ impl HasKind for SpecError {
         match self {
             SpecError::Malformed { .. } | SpecError::TooLong { .. } => Kind::Invalid,
             SpecError::Expired { .. } => Kind::Timeout,
-            SpecError::Foreign { .. } | SpecError::Certificate(_) | SpecError::Forged { .. } => Kind::Denied,
+            SpecError::Foreign { .. } | SpecError::Certificate(_) | SpecError::Forged { .. } => {
+                Kind::Denied
+            }
         }
     }
 }

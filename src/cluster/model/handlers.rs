@@ -84,12 +84,16 @@ pub fn allows(kinds: &[String], author: PeerId) -> bool {
 
 /// Whether a member with these kinds and features has a feature without a number.
 pub fn has(kinds: &[String], feature: &str) -> bool {
-    kinds.iter().any(|entry| entry.strip_prefix(FEATURE) == Some(feature))
+    kinds
+        .iter()
+        .any(|entry| entry.strip_prefix(FEATURE) == Some(feature))
 }
 
 /// The error of a task whose program may not run.
 pub fn not_allowed(author: PeerId) -> String {
-    format!("programs sent by {author} are not allowed; a worker allows them in its setting tasks.program_authors")
+    format!(
+        "programs sent by {author} are not allowed; a worker allows them in its setting tasks.program_authors"
+    )
 }
 
 /// The entry among a member's kinds that limits the tasks of one kind.
@@ -104,7 +108,10 @@ pub fn read_slots(entry: &str) -> Option<(&str, u64)> {
 }
 
 pub(crate) fn add_need(params: &mut Params, need: &str) {
-    params.entry(NEEDS.into()).and_modify(|needs| *needs = format!("{needs} {need}")).or_insert_with(|| need.into());
+    params
+        .entry(NEEDS.into())
+        .and_modify(|needs| *needs = format!("{needs} {need}"))
+        .or_insert_with(|| need.into());
 }
 
 /// Lets the task complete only by this version of its handler.
@@ -114,7 +121,10 @@ pub fn require_version(params: &mut Params, version: &str) {
 
 /// The version of [`require_version`].
 pub fn required_version(params: &Params) -> Option<&str> {
-    params.get(NEEDS)?.split_whitespace().find_map(|need| need.strip_prefix(VERSION))
+    params
+        .get(NEEDS)?
+        .split_whitespace()
+        .find_map(|need| need.strip_prefix(VERSION))
 }
 
 /// Lets the program run once for each file of the input, except in the entries `shared`.
@@ -126,8 +136,13 @@ pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
 /// Lets the worker cache the entries `shared` of the input, if the parameters have room for that.
 pub(crate) fn share_entries(params: &mut Params, shared: &[&str]) {
     let names = shared.join("/");
-    let bytes: usize = params.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if params.len() + SCHEDULING_PARAMS < MAX_PARAMS && bytes + names.len() + SCHEDULING_BYTES < MAX_PARAM_BYTES {
+    let bytes: usize = params
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if params.len() + SCHEDULING_PARAMS < MAX_PARAMS
+        && bytes + names.len() + SCHEDULING_BYTES < MAX_PARAM_BYTES
+    {
         params.insert(SHARED.into(), names);
     }
 }
@@ -140,8 +155,14 @@ pub fn send_program(params: &mut Params, program: Cid, author: PeerId) {
 
 /// The needs that the task's submitter has named.
 pub fn own_needs(params: &Params) -> Vec<String> {
-    let needs = params.get(NEEDS).into_iter().flat_map(|needs| needs.split_whitespace());
-    needs.filter(|need| !need.starts_with("ipfs-kit.")).map(str::to_owned).collect()
+    let needs = params
+        .get(NEEDS)
+        .into_iter()
+        .flat_map(|needs| needs.split_whitespace());
+    needs
+        .filter(|need| !need.starts_with("ipfs-kit."))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// What a task asks of its worker.
@@ -159,20 +180,33 @@ pub struct Invocation {
 impl Invocation {
     /// Takes it out of a task's parameters, so that the result cannot depend on its form.
     pub fn take(params: &mut Params) -> Self {
-        let (version, own) = (required_version(params).map(str::to_owned), own_needs(params));
-        let is_bundle =
-            params.get(NEEDS).is_some_and(|needs| needs.split_whitespace().any(|need| need == RUNS_BUNDLES));
+        let (version, own) = (
+            required_version(params).map(str::to_owned),
+            own_needs(params),
+        );
+        let is_bundle = params
+            .get(NEEDS)
+            .is_some_and(|needs| needs.split_whitespace().any(|need| need == RUNS_BUNDLES));
         if own.is_empty() {
             params.remove(NEEDS);
         } else {
             params.insert(NEEDS.into(), own.join(" "));
         }
 
-        let entries = |names: String| Vec::from_iter(names.split_terminator('/').map(str::to_owned));
+        let entries =
+            |names: String| Vec::from_iter(names.split_terminator('/').map(str::to_owned));
         let each = params.remove(EACH).map(entries);
         let shared = params.remove(SHARED).map(entries).unwrap_or_default();
-        let program = params.remove(PROGRAM).and_then(|cid| id_text::decode(&cid).ok());
-        Invocation { version, each, program, is_bundle, shared }
+        let program = params
+            .remove(PROGRAM)
+            .and_then(|cid| id_text::decode(&cid).ok());
+        Invocation {
+            version,
+            each,
+            program,
+            is_bundle,
+            shared,
+        }
     }
 }
 
@@ -183,20 +217,34 @@ mod tests {
 
     #[test]
     fn requests_are_needs_that_the_handler_does_not_see() {
-        let (own, author, version) = (Params::from([(NEEDS.into(), "gpu".into())]), PeerId::random(), digest(b"1"));
+        let (own, author, version) = (
+            Params::from([(NEEDS.into(), "gpu".into())]),
+            PeerId::random(),
+            digest(b"1"),
+        );
         let mut params = own.clone();
         require_version(&mut params, &version);
         run_for_each_file(&mut params, &["a", "b"]);
         send_program(&mut params, cid("program"), author);
         let fits = |allowed: &str| {
-            let features = ["gpu", EACH, &version_feature(&version), allowed].map(|name| format!("#{name}"));
+            let features =
+                ["gpu", EACH, &version_feature(&version), allowed].map(|name| format!("#{name}"));
             Needs::of(&params).unwrap().are_met_by(&features)
         };
-        assert!(fits(ANY_AUTHOR) && fits(&author_feature(author)) && !fits(&author_feature(PeerId::random())));
+        assert!(
+            fits(ANY_AUTHOR)
+                && fits(&author_feature(author))
+                && !fits(&author_feature(PeerId::random()))
+        );
         let (each, program) = (Some(vec!["a".into(), "b".into()]), Some(cid("program")));
         assert_eq!(
             Invocation::take(&mut params),
-            Invocation { version: Some(version), each, program, ..Invocation::default() }
+            Invocation {
+                version: Some(version),
+                each,
+                program,
+                ..Invocation::default()
+            }
         );
         assert_eq!(params, own);
     }

@@ -16,12 +16,17 @@ fn write_text(bytes: &[u8; 32]) -> String {
 }
 
 fn read_text(text: &str, what: &'static str) -> Result<[u8; 32], IdError> {
-    let refuse = || IdError { text: text.chars().take(60).collect(), what };
+    let refuse = || IdError {
+        text: text.chars().take(60).collect(),
+        what,
+    };
     let body = text.strip_prefix('b').ok_or_else(refuse)?;
     if body.len() != 52 || body.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err(refuse());
     }
-    let bytes = BASE32_NOPAD.decode(body.to_ascii_uppercase().as_bytes()).map_err(|_| refuse())?;
+    let bytes = BASE32_NOPAD
+        .decode(body.to_ascii_uppercase().as_bytes())
+        .map_err(|_| refuse())?;
     bytes.try_into().map_err(|_| refuse())
 }
 
@@ -83,7 +88,15 @@ mod tests {
         let text = id.to_string();
         assert_eq!(text.len(), 53);
         assert_eq!(text.parse::<TaskId>().unwrap(), id);
-        for bad in ["", "b", "bxyz", &text[1..], &text.to_uppercase(), &format!("{text}a"), &text.replace('a', "1")] {
+        for bad in [
+            "",
+            "b",
+            "bxyz",
+            &text[1..],
+            &text.to_uppercase(),
+            &format!("{text}a"),
+            &text.replace('a', "1"),
+        ] {
             assert!(bad == text || bad.parse::<TaskId>().is_err(), "{bad}");
         }
         let error = "Qm".parse::<ClusterId>().unwrap_err().to_string();

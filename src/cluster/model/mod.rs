@@ -43,12 +43,15 @@ pub use token::Token;
 
 /// Decodes a value, and checks that encoding and decoding it again gives the same value.
 #[cfg(any(fuzzing, test))]
-pub(super) fn check_round_trip<T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(
+pub(super) fn check_round_trip<
+    T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug,
+>(
     bytes: &[u8],
 ) -> Option<T> {
     use crate::base::cbor;
     let value: T = cbor::from_slice(bytes, 128 * 1024).ok()?;
-    let again: T = cbor::from_slice(&cbor::to_vec(&value), 256 * 1024).expect("what was written is read");
+    let again: T =
+        cbor::from_slice(&cbor::to_vec(&value), 256 * 1024).expect("what was written is read");
     assert_eq!(again, value);
     Some(value)
 }

@@ -26,7 +26,10 @@ pub struct Feature {
 impl Feature {
     /// A feature that is counted.
     pub fn counted(name: &str, number: u64) -> Self {
-        Feature { name: name.into(), number: Some(number) }
+        Feature {
+            name: name.into(),
+            number: Some(number),
+        }
     }
 
     /// Whether a member has it, or at least as much of it.
@@ -34,10 +37,14 @@ impl Feature {
         if self.name.starts_with(AUTHOR) && handlers::has(kinds, ANY_AUTHOR) {
             return true;
         }
-        let named =
-            kinds.iter().filter_map(|kind| kind.strip_prefix(FEATURE)).filter(|has| has.starts_with(&self.name));
+        let named = kinds
+            .iter()
+            .filter_map(|kind| kind.strip_prefix(FEATURE))
+            .filter(|has| has.starts_with(&self.name));
         let features = named.filter_map(|has| has.parse::<Feature>().ok());
-        features.into_iter().any(|has| has.name == self.name && has.number.unwrap_or(1) >= self.number.unwrap_or(0))
+        features
+            .into_iter()
+            .any(|has| has.name == self.name && has.number.unwrap_or(1) >= self.number.unwrap_or(0))
     }
 }
 
@@ -49,12 +56,18 @@ impl FromStr for Feature {
             Some((name, number)) => (name, Some(number.parse::<u64>())),
             None => (text, None),
         };
-        let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+        let allowed =
+            |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
         match number.transpose() {
             Ok(number) if (1..=64).contains(&name.len()) && name.bytes().all(allowed) => {
-                Ok(Feature { name: name.into(), number })
+                Ok(Feature {
+                    name: name.into(),
+                    number,
+                })
             }
-            _ => Err(format!("'{text}' is no NAME or NAME=NUMBER, with lower-case letters, digits, '-', '_' and '.'")),
+            _ => Err(format!(
+                "'{text}' is no NAME or NAME=NUMBER, with lower-case letters, digits, '-', '_' and '.'"
+            )),
         }
     }
 }
@@ -78,8 +91,13 @@ impl Needs {
     /// # Errors
     /// Says which need is malformed, or that there are too many.
     pub fn of(params: &BTreeMap<String, String>) -> Result<Self, String> {
-        let Some(text) = params.get(NEEDS) else { return Ok(Self::default()) };
-        let needs = text.split_whitespace().map(str::parse).collect::<Result<Vec<_>, _>>()?;
+        let Some(text) = params.get(NEEDS) else {
+            return Ok(Self::default());
+        };
+        let needs = text
+            .split_whitespace()
+            .map(str::parse)
+            .collect::<Result<Vec<_>, _>>()?;
         match needs.len() {
             0..=MAX_NEEDS => Ok(Needs(needs)),
             count => Err(format!("{count} needs, at most {MAX_NEEDS} are allowed")),
@@ -88,7 +106,9 @@ impl Needs {
 
     /// The needs that have a number, which a task reserves.
     pub(crate) fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.0.iter().filter_map(|need| Some((need.name.as_str(), need.number?)))
+        self.0
+            .iter()
+            .filter_map(|need| Some((need.name.as_str(), need.number?)))
     }
 
     /// Whether any machine will do.
@@ -105,12 +125,20 @@ impl Needs {
     fn is_met(&self, need: &Feature, kinds: &[String]) -> bool {
         let is_python = |need: &Feature| need.name.starts_with(ONE_PYTHON);
         need.is_met_by(kinds)
-            || (is_python(need) && self.0.iter().any(|other| is_python(other) && other.is_met_by(kinds)))
+            || (is_python(need)
+                && self
+                    .0
+                    .iter()
+                    .any(|other| is_python(other) && other.is_met_by(kinds)))
     }
 
     /// The requirements that a member with these kinds and features misses, for users; empty when it has everything.
     pub fn missing(&self, kinds: &[String]) -> String {
-        let missing = self.0.iter().filter(|need| !self.is_met(need, kinds)).map(ToString::to_string);
+        let missing = self
+            .0
+            .iter()
+            .filter(|need| !self.is_met(need, kinds))
+            .map(ToString::to_string);
         missing.collect::<Vec<_>>().join(" and ")
     }
 }

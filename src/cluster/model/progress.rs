@@ -23,13 +23,25 @@ impl Progress {
             record.state,
             (record.accepted_index, record.accepted_ms),
             (record.changed_index, record.changed_ms),
-            (record.attempts, fence, record.node, record.worker, record.not_before_ms),
+            (
+                record.attempts,
+                fence,
+                record.node,
+                record.worker,
+                record.not_before_ms,
+            ),
             (record.result, record.result_bytes, record.error.clone()),
         )
     }
 
     pub(crate) fn into_record(self, id: TaskId, spec: TaskSpec) -> TaskRecord {
-        let Progress(state, (accepted_index, accepted_ms), (changed_index, changed_ms), attempt, ending) = self;
+        let Progress(
+            state,
+            (accepted_index, accepted_ms),
+            (changed_index, changed_ms),
+            attempt,
+            ending,
+        ) = self;
         let (attempts, fence, node, worker, not_before_ms) = attempt;
         let (result, result_bytes, error) = ending;
 

@@ -4,7 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{Cid, Keypair, PeerId, Role};
 
-use super::{Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, batch::signed_or_proven, cert::message};
+use super::{
+    Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, batch::signed_or_proven,
+    cert::message,
+};
 
 pub(super) const TAG: &[u8] = b"ipfs-kit task receipt v1\0";
 
@@ -67,14 +70,23 @@ impl ReceiptBody {
 
     /// The acceptance of a task.
     pub fn accepted(record: &TaskRecord) -> Self {
-        ReceiptBody::Accepted { task: record.id, log_index: record.accepted_index }
+        ReceiptBody::Accepted {
+            task: record.id,
+            log_index: record.accepted_index,
+        }
     }
 
     /// Signs it with a master's key.
     pub fn sign(self, certificate: Certificate, master: &Keypair) -> Result<Receipt, SpecError> {
         let signer = master.public().to_peer_id();
-        let signature = master.sign(&message(TAG, &self)).map_err(|_| SpecError::Forged { signer })?;
-        Ok(Receipt { body: self, certificate, signature })
+        let signature = master
+            .sign(&message(TAG, &self))
+            .map_err(|_| SpecError::Forged { signer })?;
+        Ok(Receipt {
+            body: self,
+            certificate,
+            signature,
+        })
     }
 }
 
@@ -95,8 +107,14 @@ impl Receipt {
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.certificate.verify(cluster, now_ms)?;
         self.certificate.require(Role::Master)?;
-        if !signed_or_proven(&self.certificate.peer_key, &message(TAG, &self.body), &self.signature) {
-            return Err(SpecError::Forged { signer: self.certificate.peer });
+        if !signed_or_proven(
+            &self.certificate.peer_key,
+            &message(TAG, &self.body),
+            &self.signature,
+        ) {
+            return Err(SpecError::Forged {
+                signer: self.certificate.peer,
+            });
         }
         Ok(())
     }
@@ -113,7 +131,15 @@ mod tests {
     fn sample(role: Role) -> (ClusterKey, Receipt) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let cluster = ClusterKey::from_seed([9; 32]);
-        let certificate = cluster.certify(Subject { peer_key: key.public(), node: None, role, epoch: 1 }, 0);
+        let certificate = cluster.certify(
+            Subject {
+                peer_key: key.public(),
+                node: None,
+                role,
+                epoch: 1,
+            },
+            0,
+        );
         let body = ReceiptBody::Outcome {
             task: TaskId([4; 32]),
             state: TaskState::Completed,
@@ -131,7 +157,11 @@ mod tests {
         receipt.verify(&cluster.id(), 5).unwrap();
         let back: Receipt = cbor::from_slice(&cbor::to_vec(&receipt), MAX_RECEIPT_BYTES).unwrap();
         assert_eq!(back, receipt);
-        assert!(receipt.verify(&ClusterKey::from_seed([8; 32]).id(), 5).is_err());
+        assert!(
+            receipt
+                .verify(&ClusterKey::from_seed([8; 32]).id(), 5)
+                .is_err()
+        );
         let (cluster, workers) = sample(Role::Worker);
         assert!(workers.verify(&cluster.id(), 5).is_err());
     }
@@ -139,22 +169,67 @@ mod tests {
     #[test]
     fn a_change_of_any_field_invalidates_the_signature() {
         let (cluster, good) = sample(Role::Master);
-        let ReceiptBody::Outcome { task, state, result, worker, error, log_index } = good.body.clone() else {
+        let ReceiptBody::Outcome {
+            task,
+            state,
+            result,
+            worker,
+            error,
+            log_index,
+        } = good.body.clone()
+        else {
             unreachable!()
         };
         let make = |task, state, result, worker, error, log_index| {
-            let body = ReceiptBody::Outcome { task, state, result, worker, error, log_index };
-            Receipt { body, ..good.clone() }
+            let body = ReceiptBody::Outcome {
+                task,
+                state,
+                result,
+                worker,
+                error,
+                log_index,
+            };
+            Receipt {
+                body,
+                ..good.clone()
+            }
         };
         let bad = [
-            make(TaskId([5; 32]), state, result, worker, error.clone(), log_index),
-            make(task, TaskState::Failed, result, worker, error.clone(), log_index),
-            make(task, state, Some(cid("other")), worker, error.clone(), log_index),
+            make(
+                TaskId([5; 32]),
+                state,
+                result,
+                worker,
+                error.clone(),
+                log_index,
+            ),
+            make(
+                task,
+                TaskState::Failed,
+                result,
+                worker,
+                error.clone(),
+                log_index,
+            ),
+            make(
+                task,
+                state,
+                Some(cid("other")),
+                worker,
+                error.clone(),
+                log_index,
+            ),
             make(task, state, result, None, error.clone(), log_index),
             make(task, state, result, worker, Some("x".into()), log_index),
             make(task, state, result, worker, error, 13),
-            Receipt { body: ReceiptBody::Accepted { task, log_index }, ..good.clone() },
-            Receipt { signature: Vec::new(), ..good.clone() },
+            Receipt {
+                body: ReceiptBody::Accepted { task, log_index },
+                ..good.clone()
+            },
+            Receipt {
+                signature: Vec::new(),
+                ..good.clone()
+            },
         ];
         for (i, receipt) in bad.iter().enumerate() {
             assert!(receipt.verify(&cluster.id(), 5).is_err(), "change {i}");

@@ -22,9 +22,16 @@ pub struct RefusalBody {
 impl RefusalBody {
     /// Signs it with a master's key.
     pub fn sign(self, certificate: Certificate, master: &Keypair) -> Result<Refusal, SpecError> {
-        let signature =
-            master.sign(&message(TAG, &self)).map_err(|_| SpecError::Forged { signer: certificate.peer })?;
-        Ok(Refusal { body: self, certificate, signature })
+        let signature = master
+            .sign(&message(TAG, &self))
+            .map_err(|_| SpecError::Forged {
+                signer: certificate.peer,
+            })?;
+        Ok(Refusal {
+            body: self,
+            certificate,
+            signature,
+        })
     }
 }
 
@@ -42,8 +49,18 @@ impl Refusal {
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.certificate.verify(cluster, now_ms)?;
         self.certificate.require(Role::Master)?;
-        let is_signed = signed_by(&self.certificate.peer_key, &message(TAG, &self.body), &self.signature);
-        if is_signed { Ok(()) } else { Err(SpecError::Forged { signer: self.certificate.peer }) }
+        let is_signed = signed_by(
+            &self.certificate.peer_key,
+            &message(TAG, &self.body),
+            &self.signature,
+        );
+        if is_signed {
+            Ok(())
+        } else {
+            Err(SpecError::Forged {
+                signer: self.certificate.peer,
+            })
+        }
     }
 }
 
@@ -54,13 +71,32 @@ mod tests {
 
     #[test]
     fn only_a_masters_unchanged_refusal_verifies() {
-        let (key, cluster) = (Keypair::ed25519_from_bytes([1; 32]).unwrap(), ClusterKey::from_seed([9; 32]));
-        let [good, of_worker, mut changed] = [Role::Master, Role::Worker, Role::Master].map(|role| {
-            let certificate = cluster.certify(Subject { peer_key: key.public(), node: None, role, epoch: 1 }, 0);
-            let body = RefusalBody { task: TaskId([4; 32]), kind: Kind::Busy, message: "full".into() };
-            body.sign(certificate, &key).unwrap()
-        });
+        let (key, cluster) = (
+            Keypair::ed25519_from_bytes([1; 32]).unwrap(),
+            ClusterKey::from_seed([9; 32]),
+        );
+        let [good, of_worker, mut changed] =
+            [Role::Master, Role::Worker, Role::Master].map(|role| {
+                let certificate = cluster.certify(
+                    Subject {
+                        peer_key: key.public(),
+                        node: None,
+                        role,
+                        epoch: 1,
+                    },
+                    0,
+                );
+                let body = RefusalBody {
+                    task: TaskId([4; 32]),
+                    kind: Kind::Busy,
+                    message: "full".into(),
+                };
+                body.sign(certificate, &key).unwrap()
+            });
         changed.body.kind = Kind::Denied;
-        assert_eq!([good, of_worker, changed].map(|one| one.verify(&cluster.id(), 5).is_ok()), [true, false, false]);
+        assert_eq!(
+            [good, of_worker, changed].map(|one| one.verify(&cluster.id(), 5).is_ok()),
+            [true, false, false]
+        );
     }
 }

@@ -56,7 +56,11 @@ pub struct DiskHistory {
 impl DiskHistory {
     /// Takes in a report.
     pub fn add(&mut self, free: u64, now_ms: u64) {
-        if self.samples.back().is_none_or(|(at, _)| now_ms.saturating_sub(*at) >= SAMPLE_MS) {
+        if self
+            .samples
+            .back()
+            .is_none_or(|(at, _)| now_ms.saturating_sub(*at) >= SAMPLE_MS)
+        {
             self.samples.push_back((now_ms, free));
         }
         if self.samples.len() > MAX_SAMPLES {
@@ -89,6 +93,9 @@ mod tests {
         for n in 0..1_000 {
             history.add(2_000 + n, (20 + 5 * n) * minute);
         }
-        assert_eq!((history.per_hour(), history.samples.len()), (Some(12), MAX_SAMPLES));
+        assert_eq!(
+            (history.per_hour(), history.samples.len()),
+            (Some(12), MAX_SAMPLES)
+        );
     }
 }

@@ -34,40 +34,71 @@ impl fmt::Debug for Secret {
 }
 
 fn derived(key: &[u8; 32], purpose: &str) -> [u8; 32] {
-    mac(key, &[b"ipfs-kit secret v1", purpose.as_bytes()]).finalize().into_bytes().into()
+    mac(key, &[b"ipfs-kit secret v1", purpose.as_bytes()])
+        .finalize()
+        .into_bytes()
+        .into()
 }
 
 fn signing_key(key: &[u8; 32]) -> ed25519::Keypair {
-    ed25519::SecretKey::try_from_bytes(derived(key, "signing")).expect("any 32 bytes are an Ed25519 secret").into()
+    ed25519::SecretKey::try_from_bytes(derived(key, "signing"))
+        .expect("any 32 bytes are an Ed25519 secret")
+        .into()
 }
 
 /// The connection authenticates both peers, so a proof that names them is useless to a third.
 fn statement(caller: &PeerId, master: &PeerId) -> Vec<u8> {
-    [&b"ipfs-kit founding v1"[..], &caller.to_bytes(), &master.to_bytes()].concat()
+    [
+        &b"ipfs-kit founding v1"[..],
+        &caller.to_bytes(),
+        &master.to_bytes(),
+    ]
+    .concat()
 }
 
 impl Secret {
     /// A master's secret; `key` must be random.
     pub fn new(key: [u8; 32]) -> Self {
-        Secret { role: Role::Master, key, public: signing_key(&key).public().to_bytes() }
+        Secret {
+            role: Role::Master,
+            key,
+            public: signing_key(&key).public().to_bytes(),
+        }
     }
 
     /// The secret of `role`; `None` if that is a higher one.
     pub fn derive(&self, role: Role) -> Option<Secret> {
-        let steps = Role::ALL.into_iter().filter(|step| self.role < *step && *step <= role);
+        let steps = Role::ALL
+            .into_iter()
+            .filter(|step| self.role < *step && *step <= role);
         let key = steps.fold(self.key, |key, step| derived(&key, step.as_str()));
-        (self.role <= role).then_some(Secret { role, key, public: self.public })
+        (self.role <= role).then_some(Secret {
+            role,
+            key,
+            public: self.public,
+        })
     }
 
     /// The caller's proof that it holds this secret.
     pub fn prove(&self, caller: &PeerId, master: &PeerId) -> [u8; 32] {
-        mac(&self.key, &[&statement(caller, master)]).finalize().into_bytes().into()
+        mac(&self.key, &[&statement(caller, master)])
+            .finalize()
+            .into_bytes()
+            .into()
     }
 
     /// Checks, in constant time, a proof of the secret of `role`; returns the master's own proof.
-    pub fn countersign(&self, role: Role, proof: &[u8; 32], caller: &PeerId, master: &PeerId) -> Option<Vec<u8>> {
+    pub fn countersign(
+        &self,
+        role: Role,
+        proof: &[u8; 32],
+        caller: &PeerId,
+        master: &PeerId,
+    ) -> Option<Vec<u8>> {
         let statement = statement(caller, master);
-        mac(&self.derive(role)?.key, &[&statement]).verify_slice(proof).ok()?;
+        mac(&self.derive(role)?.key, &[&statement])
+            .verify_slice(proof)
+            .ok()?;
         (self.role == Role::Master).then(|| signing_key(&self.key).sign(&statement))
     }
 
@@ -80,7 +111,9 @@ impl Secret {
     /// Its line in a file. It is no `Display`, so that it cannot get into a log by accident.
     pub fn reveal(&self) -> String {
         let body = [self.key, self.public].concat();
-        let checksum = Sha256::new_with_prefix(self.role.as_str()).chain_update(&body).finalize();
+        let checksum = Sha256::new_with_prefix(self.role.as_str())
+            .chain_update(&body)
+            .finalize();
         let bytes = [&body[..], &checksum[..CHECKSUM_BYTES]].concat();
         format!("{PREFIX}{}_{}", self.role, BASE64URL_NOPAD.encode(&bytes))
     }
@@ -89,17 +122,28 @@ impl Secret {
     pub fn parse_all(file: &[u8]) -> Result<Vec<Secret>, String> {
         // Secrets are ASCII. Without its mark and its zeros, so is the UTF-16 that PowerShell writes.
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-        let text = String::from_utf8_lossy(marks.iter().find_map(|mark| file.strip_prefix(*mark)).unwrap_or(file));
+        let text = String::from_utf8_lossy(
+            marks
+                .iter()
+                .find_map(|mark| file.strip_prefix(*mark))
+                .unwrap_or(file),
+        );
         let text = text.replace(['\0', '\u{feff}'], "").replace("\r\n", "\n");
         let lines = text.split(['\n', '\r']).map(str::trim).zip(1..);
         let secrets: Vec<Secret> = lines
             .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-            .flat_map(|(line, number)| split_joined(line).into_iter().map(move |text| (text, number)))
+            .flat_map(|(line, number)| {
+                split_joined(line)
+                    .into_iter()
+                    .map(move |text| (text, number))
+            })
             .map(|(text, number)| text.parse().map_err(|why| format!("line {number} {why}")))
             .collect::<Result<_, _>>()?;
         match secrets.len() {
             ..=MAX_SECRETS => Ok(secrets),
-            _ => Err(format!("it has more than {MAX_SECRETS} secrets; delete the old ones")),
+            _ => Err(format!(
+                "it has more than {MAX_SECRETS} secrets; delete the old ones"
+            )),
         }
     }
 }
@@ -108,7 +152,11 @@ impl Secret {
 fn split_joined(mut line: &str) -> Vec<&str> {
     let prefixes = Role::ALL.map(|role| format!("{PREFIX}{role}_"));
     let mut texts = Vec::new();
-    while let Some(start @ 1..) = prefixes.iter().filter_map(|prefix| line.rfind(prefix.as_str())).max() {
+    while let Some(start @ 1..) = prefixes
+        .iter()
+        .filter_map(|prefix| line.rfind(prefix.as_str()))
+        .max()
+    {
         texts.push(&line[start..]);
         line = line[..start].trim_end();
     }
@@ -121,14 +169,22 @@ impl FromStr for Secret {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let rest = text.strip_prefix(PREFIX).ok_or("is no cluster secret; 'ipfs-kit cluster secret' makes one")?;
+        let rest = text
+            .strip_prefix(PREFIX)
+            .ok_or("is no cluster secret; 'ipfs-kit cluster secret' makes one")?;
         let read = || {
             let (role, body) = rest.split_once('_')?;
             let bytes = BASE64URL_NOPAD.decode(body.as_bytes()).ok()?;
             let (key, rest) = bytes.split_first_chunk()?;
-            Some(Secret { role: role.parse().ok()?, key: *key, public: *rest.first_chunk()? })
+            Some(Secret {
+                role: role.parse().ok()?,
+                key: *key,
+                public: *rest.first_chunk()?,
+            })
         };
-        read().filter(|secret| secret.reveal() == text).ok_or("is cut off or mistyped")
+        read()
+            .filter(|secret| secret.reveal() == text)
+            .ok_or("is cut off or mistyped")
     }
 }
 
@@ -138,19 +194,29 @@ mod tests {
 
     #[test]
     fn a_secret_admits_its_role_and_lesser_ones_between_two_peers() {
-        let (root, [caller, master, third]) = (Secret::new([1; 32]), [(); 3].map(|()| PeerId::random()));
+        let (root, [caller, master, third]) =
+            (Secret::new([1; 32]), [(); 3].map(|()| PeerId::random()));
         for held in Role::ALL.map(|role| root.derive(role).unwrap()) {
             for role in Role::ALL {
-                assert_eq!(held.derive(role), root.derive(role).filter(|_| held.role <= role));
-                let signed = root.countersign(role, &held.prove(&caller, &master), &caller, &master);
+                assert_eq!(
+                    held.derive(role),
+                    root.derive(role).filter(|_| held.role <= role)
+                );
+                let signed =
+                    root.countersign(role, &held.prove(&caller, &master), &caller, &master);
                 assert_eq!(signed.is_some(), role == held.role);
             }
             let proof = held.prove(&caller, &master);
             assert_eq!(root.countersign(held.role, &proof, &third, &master), None);
-            assert_eq!(Secret::new([2; 32]).countersign(held.role, &proof, &caller, &master), None);
+            assert_eq!(
+                Secret::new([2; 32]).countersign(held.role, &proof, &caller, &master),
+                None
+            );
             let posed = held.countersign(held.role, &proof, &caller, &master);
             assert_eq!(posed.is_some(), held.role == Role::Master);
-            let signature = root.countersign(held.role, &proof, &caller, &master).unwrap();
+            let signature = root
+                .countersign(held.role, &proof, &caller, &master)
+                .unwrap();
             assert!(held.is_countersigned(&signature, &caller, &master));
             assert!(!held.is_countersigned(&signature, &caller, &third));
         }
@@ -158,15 +224,37 @@ mod tests {
 
     #[test]
     fn files_of_any_editor_are_read_and_damage_is_named_by_its_line() {
-        let both = [Secret::new([1; 32]), Secret::new([2; 32]).derive(Role::Worker).unwrap()];
-        let text = format!("\u{feff}# new\r\n{} \r\n\r\n{}", both[0].reveal(), both[1].reveal());
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
-        for file in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+        let both = [
+            Secret::new([1; 32]),
+            Secret::new([2; 32]).derive(Role::Worker).unwrap(),
+        ];
+        let text = format!(
+            "\u{feff}# new\r\n{} \r\n\r\n{}",
+            both[0].reveal(),
+            both[1].reveal()
+        );
+        let utf16 =
+            |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        for file in [
+            text.clone().into_bytes(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ] {
             assert_eq!(Secret::parse_all(&file).unwrap(), both);
         }
-        for damaged in [&text[..text.len() - 1], &text.replace("_worker_", "_master_")] {
-            assert_eq!(Secret::parse_all(damaged.as_bytes()).unwrap_err(), "line 4 is cut off or mistyped");
+        for damaged in [
+            &text[..text.len() - 1],
+            &text.replace("_worker_", "_master_"),
+        ] {
+            assert_eq!(
+                Secret::parse_all(damaged.as_bytes()).unwrap_err(),
+                "line 4 is cut off or mistyped"
+            );
         }
-        assert!(Secret::parse_all(format!("{text}\n").repeat(5).as_bytes()).unwrap_err().contains("more than 8"));
+        assert!(
+            Secret::parse_all(format!("{text}\n").repeat(5).as_bytes())
+                .unwrap_err()
+                .contains("more than 8")
+        );
     }
 }

@@ -7,7 +7,9 @@ use sha2::{Digest, Sha256};
 
 use crate::base::{Cid, Keypair, PeerId, Role, id_text};
 
-use super::{Certificate, ClusterId, Needs, SpecError, TaskId, batch::signed_or_proven, cert::message};
+use super::{
+    Certificate, ClusterId, Needs, SpecError, TaskId, batch::signed_or_proven, cert::message,
+};
 
 const TAG: &[u8] = b"ipfs-kit task spec v1\0";
 
@@ -70,7 +72,10 @@ impl TaskSpec {
 
     /// The content whose holders should run the task: the parameter [`NEAR`], or else the input.
     pub fn near(&self) -> Option<Cid> {
-        self.params.get(NEAR).and_then(|cid| id_text::decode(cid).ok()).or(self.input)
+        self.params
+            .get(NEAR)
+            .and_then(|cid| id_text::decode(cid).ok())
+            .or(self.input)
     }
 
     /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The author of a transient
@@ -89,43 +94,69 @@ impl TaskSpec {
 
     /// The size of the parameters' names and values.
     pub(crate) fn param_bytes(&self) -> usize {
-        self.params.iter().map(|(name, value)| name.len() + value.len()).sum()
+        self.params
+            .iter()
+            .map(|(name, value)| name.len() + value.len())
+            .sum()
     }
 
     /// Checks the limits that need no key and no clock.
     pub fn check_shape(&self) -> Result<(), SpecError> {
         self.check_sizes()?;
-        Needs::of(&self.params).map(drop).map_err(|why| SpecError::Malformed { why: format!("its needs: {why}") })
+        Needs::of(&self.params)
+            .map(drop)
+            .map_err(|why| SpecError::Malformed {
+                why: format!("its needs: {why}"),
+            })
     }
 
     /// The checks of the state machine. Masters of all versions must agree on them, so they never change.
     pub(in crate::cluster) fn check_sizes(&self) -> Result<(), SpecError> {
         let malformed = |why: String| Err(SpecError::Malformed { why });
-        let kind_char = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
-        if self.kind.is_empty() || self.kind.len() > MAX_KIND_BYTES || !self.kind.bytes().all(kind_char) {
+        let kind_char =
+            |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+        if self.kind.is_empty()
+            || self.kind.len() > MAX_KIND_BYTES
+            || !self.kind.bytes().all(kind_char)
+        {
             return malformed(format!(
                 "the kind must be 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"
             ));
         }
         if self.params.len() > MAX_PARAMS {
-            return malformed(format!("{} parameters, at most {MAX_PARAMS} are allowed", self.params.len()));
+            return malformed(format!(
+                "{} parameters, at most {MAX_PARAMS} are allowed",
+                self.params.len()
+            ));
         }
         let bytes = self.param_bytes();
         if bytes > MAX_PARAM_BYTES {
-            return malformed(format!("{bytes} bytes of parameters, at most {MAX_PARAM_BYTES} are allowed"));
+            return malformed(format!(
+                "{bytes} bytes of parameters, at most {MAX_PARAM_BYTES} are allowed"
+            ));
         }
         Ok(())
     }
 
     /// Checks limits, cluster and deadline.
-    pub(in crate::cluster) fn check(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
+    pub(in crate::cluster) fn check(
+        &self,
+        cluster: &ClusterId,
+        now_ms: u64,
+    ) -> Result<(), SpecError> {
         self.check_shape()?;
         if self.cluster != *cluster {
-            return Err(SpecError::Foreign { expected: *cluster, found: self.cluster });
+            return Err(SpecError::Foreign {
+                expected: *cluster,
+                found: self.cluster,
+            });
         }
         let not_after_ms = self.not_after_ms;
         if not_after_ms <= now_ms {
-            return Err(SpecError::Expired { not_after_ms, now_ms });
+            return Err(SpecError::Expired {
+                not_after_ms,
+                now_ms,
+            });
         }
         if not_after_ms > now_ms.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
             return Err(SpecError::TooLong { not_after_ms });
@@ -137,8 +168,14 @@ impl TaskSpec {
     pub fn sign(self, certificate: Certificate, author: &Keypair) -> Result<SignedSpec, SpecError> {
         self.check_shape()?;
         let signer = author.public().to_peer_id();
-        let signature = author.sign(&message(TAG, &self)).map_err(|_| SpecError::Forged { signer })?;
-        Ok(SignedSpec { spec: self, certificate, signature })
+        let signature = author
+            .sign(&message(TAG, &self))
+            .map_err(|_| SpecError::Forged { signer })?;
+        Ok(SignedSpec {
+            spec: self,
+            certificate,
+            signature,
+        })
     }
 }
 
@@ -160,9 +197,16 @@ impl SignedSpec {
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<TaskId, SpecError> {
         let spec = &self.spec;
         spec.check(cluster, now_ms)?;
-        self.certificate.verify_shown_by(spec.author, cluster, now_ms)?;
-        if !signed_or_proven(&self.certificate.peer_key, &message(TAG, spec), &self.signature) {
-            return Err(SpecError::Forged { signer: spec.author });
+        self.certificate
+            .verify_shown_by(spec.author, cluster, now_ms)?;
+        if !signed_or_proven(
+            &self.certificate.peer_key,
+            &message(TAG, spec),
+            &self.signature,
+        ) {
+            return Err(SpecError::Forged {
+                signer: spec.author,
+            });
         }
         Ok(spec.id())
     }
@@ -171,7 +215,9 @@ impl SignedSpec {
 /// Fails with the reason if an author of this role may not submit tasks of this kind.
 pub(crate) fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
     if role == Role::Leecher && kind == PIN_KIND {
-        return Err("leechers cannot pin on other members; submit it on a master or a worker, or use the kind 'fetch'");
+        return Err(
+            "leechers cannot pin on other members; submit it on a master or a worker, or use the kind 'fetch'",
+        );
     }
     Ok(())
 }
@@ -185,13 +231,24 @@ pub(super) mod tests {
     };
 
     pub fn cid(text: &str) -> Cid {
-        *Block::new(Codec::Raw, Hash::Sha2_256, bytes::Bytes::copy_from_slice(text.as_bytes())).unwrap().cid()
+        *Block::new(
+            Codec::Raw,
+            Hash::Sha2_256,
+            bytes::Bytes::copy_from_slice(text.as_bytes()),
+        )
+        .unwrap()
+        .cid()
     }
 
     fn sample() -> (ClusterKey, SignedSpec) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let cluster = ClusterKey::from_seed([9; 32]);
-        let subject = Subject { peer_key: key.public(), node: None, role: Role::Leecher, epoch: 1 };
+        let subject = Subject {
+            peer_key: key.public(),
+            node: None,
+            role: Role::Leecher,
+            epoch: 1,
+        };
         let certificate = cluster.certify(subject, 0);
         let spec = TaskSpec {
             cluster: cluster.id(),
@@ -239,7 +296,12 @@ pub(super) mod tests {
             Box::new(|s| s.signature = other.sign(&message(TAG, &s.spec)).unwrap()),
             Box::new(|s| s.certificate.role = Role::Master),
             Box::new(|s| {
-                let subject = Subject { peer_key: other.public(), node: None, role: Role::Leecher, epoch: 1 };
+                let subject = Subject {
+                    peer_key: other.public(),
+                    node: None,
+                    role: Role::Leecher,
+                    epoch: 1,
+                };
                 s.certificate = mallory.certify(subject, 0);
             }),
         ];
@@ -267,7 +329,10 @@ pub(super) mod tests {
     #[test]
     fn times_and_limits_hold() {
         let (cluster, good) = sample();
-        assert!(matches!(good.verify(&cluster.id(), 5_000), Err(SpecError::Expired { .. })));
+        assert!(matches!(
+            good.verify(&cluster.id(), 5_000),
+            Err(SpecError::Expired { .. })
+        ));
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let sign = |change: &dyn Fn(&mut TaskSpec)| {
             let mut spec = good.spec.clone();
@@ -275,11 +340,17 @@ pub(super) mod tests {
             spec.sign(good.certificate.clone(), &key)
         };
         let long = sign(&|s| s.not_after_ms = 1_000 + MAX_LIFE_MS + CLOCK_SKEW_MS + 1).unwrap();
-        assert!(matches!(long.verify(&cluster.id(), 1_000), Err(SpecError::TooLong { .. })));
+        assert!(matches!(
+            long.verify(&cluster.id(), 1_000),
+            Err(SpecError::TooLong { .. })
+        ));
         assert!(sign(&|s| s.kind = String::new()).is_err());
         assert!(sign(&|s| s.kind = "Word Count".into()).is_err());
         assert!(sign(&|s| s.kind = "x".repeat(65)).is_err());
-        assert!(sign(&|s| s.params = (0..33).map(|i| (i.to_string(), String::new())).collect()).is_err());
+        assert!(
+            sign(&|s| s.params = (0..33).map(|i| (i.to_string(), String::new())).collect())
+                .is_err()
+        );
         assert!(
             sign(&|s| {
                 s.params.insert("x".into(), "y".repeat(9000));
@@ -287,6 +358,9 @@ pub(super) mod tests {
             .is_err()
         );
         let other = ClusterKey::from_seed([8; 32]).id();
-        assert!(matches!(good.verify(&other, 1_000), Err(SpecError::Foreign { .. })));
+        assert!(matches!(
+            good.verify(&other, 1_000),
+            Err(SpecError::Foreign { .. })
+        ));
     }
 }

@@ -42,7 +42,10 @@ impl TaskState {
 
     /// Whether the task has ended.
     pub fn is_final(self) -> bool {
-        matches!(self, TaskState::Completed | TaskState::Failed | TaskState::Cancelled | TaskState::TimedOut)
+        matches!(
+            self,
+            TaskState::Completed | TaskState::Failed | TaskState::Cancelled | TaskState::TimedOut
+        )
     }
 
     /// The name used in JSON and on the wire.
@@ -67,7 +70,9 @@ impl fmt::Display for TaskState {
 
 /// An attempt's fencing token: the cluster's epoch and the log index of its assignment. Later attempts have greater
 /// fences, and only the current one may complete a task.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Fence {
     /// The cluster's epoch.

@@ -15,9 +15,17 @@ pub struct Timing {
 
 impl Timing {
     /// For masters on a local network.
-    pub const LAN: Timing = Timing { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800 };
+    pub const LAN: Timing = Timing {
+        heartbeat_ms: 100,
+        election_min_ms: 400,
+        election_max_ms: 800,
+    };
     /// For masters in different regions.
-    pub const WAN: Timing = Timing { heartbeat_ms: 500, election_min_ms: 2_000, election_max_ms: 4_000 };
+    pub const WAN: Timing = Timing {
+        heartbeat_ms: 500,
+        election_min_ms: 2_000,
+        election_max_ms: 4_000,
+    };
 }
 
 impl Default for Timing {

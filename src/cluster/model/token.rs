@@ -45,13 +45,25 @@ pub struct Token {
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Token({}, {}, until {} ms)", self.cluster, self.role, self.expires_ms)
+        write!(
+            f,
+            "Token({}, {}, until {} ms)",
+            self.cluster, self.role, self.expires_ms
+        )
     }
 }
 
 fn secret(key: &ClusterKey, id: &[u8; 16], role: Role, expires_ms: u64) -> [u8; 32] {
-    let derived = mac(&key.to_bytes(), &[b"ipfs-kit token key v1"]).finalize().into_bytes();
-    mac(&derived, &[id, role.as_str().as_bytes(), &expires_ms.to_be_bytes()]).finalize().into_bytes().into()
+    let derived = mac(&key.to_bytes(), &[b"ipfs-kit token key v1"])
+        .finalize()
+        .into_bytes();
+    mac(
+        &derived,
+        &[id, role.as_str().as_bytes(), &expires_ms.to_be_bytes()],
+    )
+    .finalize()
+    .into_bytes()
+    .into()
 }
 
 /// Proves possession of a token without revealing its secret; bound to the joining peer and to the member's nonce.
@@ -69,20 +81,42 @@ pub struct TokenProof {
     pub proof: [u8; 32],
 }
 
-fn proof_mac(secret: &[u8], peer: &PeerId, storage_id: &[u8; 16], nonce: &[u8; 32]) -> Hmac<Sha256> {
-    mac(secret, &[b"ipfs-kit join v1", &peer.to_bytes(), storage_id, nonce])
+fn proof_mac(
+    secret: &[u8],
+    peer: &PeerId,
+    storage_id: &[u8; 16],
+    nonce: &[u8; 32],
+) -> Hmac<Sha256> {
+    mac(
+        secret,
+        &[b"ipfs-kit join v1", &peer.to_bytes(), storage_id, nonce],
+    )
 }
 
 impl Token {
     /// Creates a token; `id` must be random.
     pub fn create(key: &ClusterKey, id: [u8; 16], role: Role, expires_ms: u64) -> Self {
-        Token { cluster: key.id(), id, role, expires_ms, secret: secret(key, &id, role, expires_ms) }
+        Token {
+            cluster: key.id(),
+            id,
+            role,
+            expires_ms,
+            secret: secret(key, &id, role, expires_ms),
+        }
     }
 
     /// Creates the proof for the member that sent `nonce` that `peer` holds this token.
     pub fn prove(&self, peer: &PeerId, storage_id: &[u8; 16], nonce: &[u8; 32]) -> TokenProof {
-        let proof = proof_mac(&self.secret, peer, storage_id, nonce).finalize().into_bytes().into();
-        TokenProof { id: self.id, ceiling: self.role, expires_ms: self.expires_ms, proof }
+        let proof = proof_mac(&self.secret, peer, storage_id, nonce)
+            .finalize()
+            .into_bytes()
+            .into();
+        TokenProof {
+            id: self.id,
+            ceiling: self.role,
+            expires_ms: self.expires_ms,
+            proof,
+        }
     }
 
     /// Checks expiry and role on the joining node, before anything is sent.
@@ -115,7 +149,8 @@ impl TokenProof {
     ) -> Result<(), TokenError> {
         let secret = secret(key, &self.id, self.ceiling, self.expires_ms);
         let mac = proof_mac(&secret, peer, storage_id, nonce);
-        mac.verify_slice(&self.proof).map_err(|_| TokenError::Forged)?;
+        mac.verify_slice(&self.proof)
+            .map_err(|_| TokenError::Forged)?;
         check(self.ceiling, self.expires_ms, wanted, now_ms)
     }
 }
@@ -135,8 +170,12 @@ impl FromStr for Token {
         if text.len() > MAX_TEXT {
             return Err(malformed("too long"));
         }
-        let body = text.strip_prefix(PREFIX).ok_or_else(|| malformed("it does not begin with ipk1_"))?;
-        let bytes = BASE64URL_NOPAD.decode(body.as_bytes()).map_err(|_| malformed("it is cut off or mistyped"))?;
+        let body = text
+            .strip_prefix(PREFIX)
+            .ok_or_else(|| malformed("it does not begin with ipk1_"))?;
+        let bytes = BASE64URL_NOPAD
+            .decode(body.as_bytes())
+            .map_err(|_| malformed("it is cut off or mistyped"))?;
         cbor::from_slice(&bytes, MAX_TEXT).map_err(|_| malformed("it is cut off or mistyped"))
     }
 }
@@ -162,7 +201,10 @@ mod tests {
         }
         assert!(format!("{text}{text}").parse::<Token>().is_err());
         assert!("x".repeat(600).parse::<Token>().is_err());
-        assert!(!format!("{token:?}").contains(&text[40..]), "the secret is not printed");
+        assert!(
+            !format!("{token:?}").contains(&text[40..]),
+            "the secret is not printed"
+        );
     }
 
     #[test]
@@ -170,20 +212,43 @@ mod tests {
         let (key, token, peer) = sample();
         let (storage, nonce) = ([1; 16], [2; 32]);
         let proof = token.prove(&peer, &storage, &nonce);
-        proof.verify(&key, &peer, &storage, &nonce, Role::Worker, 9_999).unwrap();
-        proof.verify(&key, &peer, &storage, &nonce, Role::Leecher, 0).unwrap();
+        proof
+            .verify(&key, &peer, &storage, &nonce, Role::Worker, 9_999)
+            .unwrap();
+        proof
+            .verify(&key, &peer, &storage, &nonce, Role::Leecher, 0)
+            .unwrap();
         let forged = Err(TokenError::Forged);
-        assert_eq!(proof.verify(&key, &PeerId::random(), &storage, &nonce, Role::Worker, 0), forged);
-        assert_eq!(proof.verify(&key, &peer, &[9; 16], &nonce, Role::Worker, 0), forged);
-        assert_eq!(proof.verify(&key, &peer, &storage, &[9; 32], Role::Worker, 0), forged);
+        assert_eq!(
+            proof.verify(&key, &PeerId::random(), &storage, &nonce, Role::Worker, 0),
+            forged
+        );
+        assert_eq!(
+            proof.verify(&key, &peer, &[9; 16], &nonce, Role::Worker, 0),
+            forged
+        );
+        assert_eq!(
+            proof.verify(&key, &peer, &storage, &[9; 32], Role::Worker, 0),
+            forged
+        );
         let other = ClusterKey::from_seed([4; 32]);
-        assert_eq!(proof.verify(&other, &peer, &storage, &nonce, Role::Worker, 0), forged);
-        let changes: [fn(&mut TokenProof); 4] =
-            [|p| p.id[0] ^= 1, |p| p.ceiling = Role::Master, |p| p.expires_ms += 1, |p| p.proof[31] ^= 1];
+        assert_eq!(
+            proof.verify(&other, &peer, &storage, &nonce, Role::Worker, 0),
+            forged
+        );
+        let changes: [fn(&mut TokenProof); 4] = [
+            |p| p.id[0] ^= 1,
+            |p| p.ceiling = Role::Master,
+            |p| p.expires_ms += 1,
+            |p| p.proof[31] ^= 1,
+        ];
         for change in changes {
             let mut bad = proof.clone();
             change(&mut bad);
-            assert_eq!(bad.verify(&key, &peer, &storage, &nonce, Role::Worker, 0), forged);
+            assert_eq!(
+                bad.verify(&key, &peer, &storage, &nonce, Role::Worker, 0),
+                forged
+            );
         }
     }
 
@@ -192,8 +257,14 @@ mod tests {
         let (key, token, peer) = sample();
         let proof = token.prove(&peer, &[1; 16], &[2; 32]);
         let verify = |role, now| proof.verify(&key, &peer, &[1; 16], &[2; 32], role, now);
-        assert!(matches!(verify(Role::Worker, 10_000), Err(TokenError::Expired { .. })));
-        assert!(matches!(verify(Role::Master, 0), Err(TokenError::Role { .. })));
+        assert!(matches!(
+            verify(Role::Worker, 10_000),
+            Err(TokenError::Expired { .. })
+        ));
+        assert!(matches!(
+            verify(Role::Master, 0),
+            Err(TokenError::Role { .. })
+        ));
         assert!(token.check(Role::Leecher, 0).is_ok());
         assert!(token.check(Role::Master, 0).is_err());
         assert!(token.check(Role::Worker, 10_000).is_err());

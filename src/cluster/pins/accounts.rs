@@ -26,7 +26,10 @@ pub(super) async fn set(
 ) -> Result<Option<PeerId>, ClusterError> {
     check_role(from)?;
     if name.len() > MAX_NAME_BYTES {
-        return Err(refused(Kind::Invalid, "this is too long for the name of a token"));
+        return Err(refused(
+            Kind::Invalid,
+            "this is too long for the name of a token",
+        ));
     }
 
     let state = tracker.raft.state();
@@ -36,10 +39,12 @@ pub(super) async fn set(
     }
 
     tracker.require_level(ROWS_LEVEL).await?;
-    let updating = tracker.link.update::<Accounts, _>(name, LOG_LIMIT, |holder, _| {
-        let other = holder.filter(|peer| *peer != from.peer && state.is_member(peer));
-        *holder = other.or(wanted);
-        Ok(other)
-    });
+    let updating = tracker
+        .link
+        .update::<Accounts, _>(name, LOG_LIMIT, |holder, _| {
+            let other = holder.filter(|peer| *peer != from.peer && state.is_member(peer));
+            *holder = other.or(wanted);
+            Ok(other)
+        });
     Box::pin(updating).await
 }

@@ -54,7 +54,9 @@ pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -
 
         let mut whole = Vec::new();
         for pin in damaged {
-            if member.data.incomplete(owner(&pin)).await.is_empty() && !member.data.kept(owner(&pin)).await.is_empty() {
+            if member.data.incomplete(owner(&pin)).await.is_empty()
+                && !member.data.kept(owner(&pin)).await.is_empty()
+            {
                 whole.push(pin);
             }
         }

@@ -39,7 +39,13 @@ impl MemberBuckets {
     /// Leechers hold no copies, and their number has no limit.
     pub fn record(&self, from: &Certificate, buckets: &[String]) {
         if from.node.is_some() {
-            lock(&self.0).insert(from.peer, Report { at_ms: boot_ms(), buckets: bounded(buckets).collect() });
+            lock(&self.0).insert(
+                from.peer,
+                Report {
+                    at_ms: boot_ms(),
+                    buckets: bounded(buckets).collect(),
+                },
+            );
         }
     }
 
@@ -48,14 +54,19 @@ impl MemberBuckets {
     }
 
     pub fn has_tier(&self, member: &PeerId) -> bool {
-        lock(&self.0).get(member).is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
+        lock(&self.0)
+            .get(member)
+            .is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
     }
 
     /// The buckets that several members have, each with these members.
     pub fn shared(&self) -> BTreeMap<String, Vec<PeerId>> {
         let mut members: BTreeMap<String, Vec<PeerId>> = BTreeMap::new();
         for (peer, report) in self.current().iter() {
-            report.buckets.iter().for_each(|bucket| members.entry(bucket.clone()).or_default().push(*peer));
+            report
+                .buckets
+                .iter()
+                .for_each(|bucket| members.entry(bucket.clone()).or_default().push(*peer));
         }
         members.retain(|_, peers| peers.len() > 1);
         members
@@ -70,35 +81,63 @@ impl MemberBuckets {
 }
 
 fn bounded(buckets: &[String]) -> impl Iterator<Item = String> {
-    buckets.iter().take(MAX_BUCKETS).map(|name| name.chars().filter(|c| !c.is_control()).take(MAX_CHARS).collect())
+    buckets.iter().take(MAX_BUCKETS).map(|name| {
+        name.chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_CHARS)
+            .collect()
+    })
 }
 
 /// Runs on every member that can hold copies.
 pub async fn report(link: Arc<Link>) {
     loop {
-        if let Some(buckets) = link.repo.blocks().archive().map(|archive| archive.buckets()) {
+        if let Some(buckets) = link
+            .repo
+            .blocks()
+            .archive()
+            .map(|archive| archive.buckets())
+        {
             // An older leader does not know the request.
-            let _ =
-                link.call_leader(RpcRequest::Holds(Box::new(HoldsRequest::ArchivesTo(buckets))), REPORT_INTERVAL).await;
+            let _ = link
+                .call_leader(
+                    RpcRequest::Holds(Box::new(HoldsRequest::ArchivesTo(buckets))),
+                    REPORT_INTERVAL,
+                )
+                .await;
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
 }
 
-pub(super) async fn of_own_copy(member: &Replicator, root: Cid) -> Result<Vec<String>, ClusterError> {
-    let buckets = tokio::time::timeout(WALK_TIMEOUT, member.data.buckets_of(root)).await.ok().flatten();
+pub(super) async fn of_own_copy(
+    member: &Replicator,
+    root: Cid,
+) -> Result<Vec<String>, ClusterError> {
+    let buckets = tokio::time::timeout(WALK_TIMEOUT, member.data.buckets_of(root))
+        .await
+        .ok()
+        .flatten();
     buckets.ok_or_else(|| refused(Kind::Busy, "this member could not search its copy"))
 }
 
 /// Leaves out the holders that do not answer in time, or run an earlier release.
-pub(super) async fn of_copies(tracker: &PinTracker, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
+pub(super) async fn of_copies(
+    tracker: &PinTracker,
+    root: Cid,
+    holders: Vec<PeerId>,
+) -> BTreeMap<PeerId, Vec<String>> {
     // No holder can tell for all parts.
     if !matches!(tracker.raft.state().catalog().spread(&root), Ok(None)) {
         return BTreeMap::new();
     }
 
-    let members = BTreeSet::from_iter(holders).into_iter().filter(|peer| tracker.raft.state().is_member(peer));
-    let requests = members.map(|peer| (peer, HoldsRequest::OwnBuckets(root))).collect();
+    let members = BTreeSet::from_iter(holders)
+        .into_iter()
+        .filter(|peer| tracker.raft.state().is_member(peer));
+    let requests = members
+        .map(|peer| (peer, HoldsRequest::OwnBuckets(root)))
+        .collect();
 
     let mut found = BTreeMap::new();
     for (peer, answer) in ask_members(tracker, requests, WALK_TIMEOUT).await {

@@ -36,12 +36,15 @@ pub async fn answer(
             for peer in member.link.net.peers().connect_all(origins).await {
                 member.data.hint(cid, peer);
             }
-            let unreadable = || refused(Kind::Corrupt, format!("the blocks of {cid} cannot be read"));
+            let unreadable =
+                || refused(Kind::Corrupt, format!("the blocks of {cid} cannot be read"));
             let stored = member.data.stored_bytes(cid).await.ok_or_else(unreadable)?;
             CatalogResponse::Measure(stored.max(member.data.size_over_quota(cid).unwrap_or(0)))
         }
         (_, None) => return Ok(member.link.redirect()),
-        (CatalogRequest::Change { change, id }, Some(tracker)) => tracker.change(from, change, id).await?,
+        (CatalogRequest::Change { change, id }, Some(tracker)) => {
+            tracker.change(from, change, id).await?
+        }
         (CatalogRequest::Site(site), Some(tracker)) => tracker.set_site(from, site).await?,
         (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
             return Ok(member.link.redirect());
@@ -49,10 +52,18 @@ pub async fn answer(
         (CatalogRequest::Details(cid), Some(tracker)) => {
             CatalogResponse::Details(listing::details(tracker, cid).await?)
         }
-        (CatalogRequest::List(query), Some(tracker)) => CatalogResponse::List(listing::list(tracker, query).await?),
-        (CatalogRequest::Get(id), Some(tracker)) => {
-            CatalogResponse::Get(tracker.raft.state().catalog().get(&id).map_err(storage)?.map(Box::new))
+        (CatalogRequest::List(query), Some(tracker)) => {
+            CatalogResponse::List(listing::list(tracker, query).await?)
         }
+        (CatalogRequest::Get(id), Some(tracker)) => CatalogResponse::Get(
+            tracker
+                .raft
+                .state()
+                .catalog()
+                .get(&id)
+                .map_err(storage)?
+                .map(Box::new),
+        ),
         (CatalogRequest::Requests(query), Some(tracker)) => {
             let state = tracker.raft.state().clone();
             let page = spawn_blocking(move || state.catalog().requests(&query)).await;
@@ -78,10 +89,15 @@ impl PinTracker {
         id: [u8; 16],
     ) -> Result<CatalogResponse, ClusterError> {
         check_role(from)?;
-        if let Change::Put { pool: Some(pool), .. } = &change {
+        if let Change::Put {
+            pool: Some(pool), ..
+        } = &change
+        {
             check_capacity(self, pool.checked()?)?;
         }
-        if let Change::Spread { hold: Some(hold), .. } = &change
+        if let Change::Spread {
+            hold: Some(hold), ..
+        } = &change
             && let Some(pool) = hold.1
         {
             check_capacity(self, pool.checked()?)?;
@@ -91,9 +107,17 @@ impl PinTracker {
 
         let adds = matches!(change, Change::Put { .. } | Change::Request { .. });
         if adds || matches!(change, Change::Update { .. }) {
-            self.progress.origins().adding(from.peer, self.raft.applied());
+            self.progress
+                .origins()
+                .adding(from.peer, self.raft.applied());
         }
-        self.link.propose_as(id_within_limit(self, id, adds)?, Command::Catalog(Box::new(change)), LOG_LIMIT).await?;
+        self.link
+            .propose_as(
+                id_within_limit(self, id, adds)?,
+                Command::Catalog(Box::new(change)),
+                LOG_LIMIT,
+            )
+            .await?;
         Ok(CatalogResponse::Done)
     }
 
@@ -102,27 +126,56 @@ impl PinTracker {
     async fn settle_before_removal(&self, change: &Change) -> Result<(), ClusterError> {
         let (ids, name) = match change {
             Change::Remove(ids) => (ids.clone(), None),
-            Change::Unpin { owner, cids, name } => {
-                (cids.iter().map(|cid| EntryId::new(owner, cid)).collect(), name.as_deref())
-            }
+            Change::Unpin { owner, cids, name } => (
+                cids.iter().map(|cid| EntryId::new(owner, cid)).collect(),
+                name.as_deref(),
+            ),
             _ => return Ok(()),
         };
-        if self.raft.state().catalog().pending(1).map_err(storage)?.is_empty() {
+        if self
+            .raft
+            .state()
+            .catalog()
+            .pending(1)
+            .map_err(storage)?
+            .is_empty()
+        {
             return Ok(());
         }
 
         let mut updated = Vec::new();
         for id in &ids {
-            let pins = self.raft.state().catalog().pins_at(id, name).map_err(storage)?;
-            updated.extend(pins.into_iter().filter(|pin| pin.is_replacement() && pin.request.is_none()));
+            let pins = self
+                .raft
+                .state()
+                .catalog()
+                .pins_at(id, name)
+                .map_err(storage)?;
+            updated.extend(
+                pins.into_iter()
+                    .filter(|pin| pin.is_replacement() && pin.request.is_none()),
+            );
         }
 
         for pin in updated {
-            let response = Box::pin(self.link.wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_LIMIT)).await?;
+            let response = Box::pin(
+                self.link
+                    .wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_LIMIT),
+            )
+            .await?;
             if matches!(response, RpcResponse::PinStatus(Some(status)) if status.can_replace()) {
-                let progress = Progress { is_complete: true, ..Progress::default() };
-                let settle = Change::Settle { id: pin.id, cid: pin.cid, progress };
-                self.link.propose_one(Command::Catalog(Box::new(settle)), LOG_LIMIT).await?;
+                let progress = Progress {
+                    is_complete: true,
+                    ..Progress::default()
+                };
+                let settle = Change::Settle {
+                    id: pin.id,
+                    cid: pin.cid,
+                    progress,
+                };
+                self.link
+                    .propose_one(Command::Catalog(Box::new(settle)), LOG_LIMIT)
+                    .await?;
             }
         }
         Ok(())
@@ -130,7 +183,10 @@ impl PinTracker {
 
     /// Moves the roots whose strongest hold has changed with the cluster's settings. `checked` has the settings for
     /// which this leader has done so.
-    pub(super) async fn follow_settings(&self, checked: &mut Option<Copies>) -> Result<(), ClusterError> {
+    pub(super) async fn follow_settings(
+        &self,
+        checked: &mut Option<Copies>,
+    ) -> Result<(), ClusterError> {
         let state = self.raft.state();
         let settings = state.catalog().default_copies().map_err(storage)?;
         if *checked == Some(settings) || state.catalog().pools().map_err(storage)?.is_empty() {
@@ -140,9 +196,17 @@ impl PinTracker {
 
         let mut cursor = Vec::new();
         loop {
-            let Some(roots) = state.catalog().misplaced_roots(&mut cursor).map_err(storage)? else { break };
+            let Some(roots) = state
+                .catalog()
+                .misplaced_roots(&mut cursor)
+                .map_err(storage)?
+            else {
+                break;
+            };
             if !roots.is_empty() {
-                self.link.propose_one(Command::Catalog(Box::new(Change::Derive(roots))), LOG_LIMIT).await?;
+                self.link
+                    .propose_one(Command::Catalog(Box::new(Change::Derive(roots))), LOG_LIMIT)
+                    .await?;
             }
             tokio::task::yield_now().await;
         }
@@ -151,12 +215,22 @@ impl PinTracker {
         Ok(())
     }
 
-    async fn set_site(&self, from: &Certificate, site: Site) -> Result<CatalogResponse, ClusterError> {
-        let key = Sites::key(from.node.ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?);
+    async fn set_site(
+        &self,
+        from: &Certificate,
+        site: Site,
+    ) -> Result<CatalogResponse, ClusterError> {
+        let key = Sites::key(
+            from.node
+                .ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?,
+        );
         self.require_level(ROWS_LEVEL).await?;
         let known = self.link.row::<Sites>(&key, LOG_LIMIT).await?;
         if !known.is_some_and(|known| known.is_close_to(&site)) {
-            let command = Command::Write { writes: vec![Sites::write(&key, Some(&site))], now_ms: self.raft.now_ms() };
+            let command = Command::Write {
+                writes: vec![Sites::write(&key, Some(&site))],
+                now_ms: self.raft.now_ms(),
+            };
             self.link.propose_one(command, LOG_LIMIT).await?;
         }
         Ok(CatalogResponse::Done)
@@ -165,14 +239,25 @@ impl PinTracker {
     pub(super) async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
         let (mut status, state) = (self.raft.watch(), self.raft.state());
         let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= needed));
-        let too_old = |_| refused(Kind::Conflict, "the cluster can store this once all its masters are upgraded");
-        tokio::time::timeout(LEVEL_WAIT, reached).await.map_err(too_old)?.map(drop).map_err(|_| ClusterError::Stopped)
+        let too_old = |_| {
+            refused(
+                Kind::Conflict,
+                "the cluster can store this once all its masters are upgraded",
+            )
+        };
+        tokio::time::timeout(LEVEL_WAIT, reached)
+            .await
+            .map_err(too_old)?
+            .map(drop)
+            .map_err(|_| ClusterError::Stopped)
     }
 
     /// The command that removes expired entries, if there are any.
     pub(super) fn expiry(&self) -> Result<Option<Command>, StateError> {
         let now_ms = self.raft.now_ms();
         let expired = self.raft.state().catalog().expired(now_ms, 1)?;
-        Ok(expired.first().map(|_| Command::Catalog(Box::new(Change::Expire { now_ms }))))
+        Ok(expired
+            .first()
+            .map(|_| Command::Catalog(Box::new(Change::Expire { now_ms }))))
     }
 }

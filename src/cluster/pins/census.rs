@@ -42,10 +42,20 @@ impl Census {
 
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     let results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
-    let (groups, due_ms) =
-        (short_groups(tracker, None)?, tracker.raft.now_ms().saturating_sub(GRACE.as_millis() as u64));
+    let (groups, due_ms) = (
+        short_groups(tracker, None)?,
+        tracker
+            .raft
+            .now_ms()
+            .saturating_sub(GRACE.as_millis() as u64),
+    );
     let (mut census, mut after) = (Census::default(), None);
-    let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+    let has_spreads = tracker
+        .raft
+        .state()
+        .catalog()
+        .has_spreads()
+        .map_err(storage)?;
     let mut with_short_parts = BTreeSet::new();
 
     loop {
@@ -57,7 +67,12 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
             }
             if pin.task.is_none() {
                 let mut pins = match has_spreads {
-                    true => tracker.raft.state().catalog().pins_with(&pin.cid).map_err(storage)?,
+                    true => tracker
+                        .raft
+                        .state()
+                        .catalog()
+                        .pins_with(&pin.cid)
+                        .map_err(storage)?,
                     false => BTreeSet::from([pin.cid]),
                 };
                 if pins.remove(&pin.cid) {
@@ -65,8 +80,16 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
                 }
                 with_short_parts.extend(pins);
             }
-            for copy in status.replicas.into_iter().filter(|copy| copy.state == "failed") {
-                census.failed.entry(copy.peer).or_insert((0, copy.reason.unwrap_or_default())).0 += 1;
+            for copy in status
+                .replicas
+                .into_iter()
+                .filter(|copy| copy.state == "failed")
+            {
+                census
+                    .failed
+                    .entry(copy.peer)
+                    .or_insert((0, copy.reason.unwrap_or_default()))
+                    .0 += 1;
             }
         }
         after = next;
@@ -77,7 +100,12 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     }
 
     for root in with_short_parts {
-        let newest = tracker.raft.state().records_of(&root).map_err(storage)?.pop();
+        let newest = tracker
+            .raft
+            .state()
+            .records_of(&root)
+            .map_err(storage)?
+            .pop();
         let spread = statuses(tracker, Vec::from_iter(newest)).await?;
         spread.iter().for_each(|(_, status)| census.add(status));
     }
@@ -88,12 +116,20 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
 pub async fn run(tracker: Arc<PinTracker>) {
     let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
     let publish = |census: Census| {
-        tracker.link.metrics.pins(census.under_replicated, census.unavailable);
+        tracker
+            .link
+            .metrics
+            .pins(census.under_replicated, census.unavailable);
         tracker.progress.census.send_replace(census);
     };
-    while groups.wait_for(|groups| groups.used).await.is_ok() && leads.wait_for(|leads| *leads).await.is_ok() {
+    while groups.wait_for(|groups| groups.used).await.is_ok()
+        && leads.wait_for(|leads| *leads).await.is_ok()
+    {
         let mut pause = GRACE;
-        while tokio::time::timeout(pause, leads.wait_for(|leads| !leads)).await.is_err() {
+        while tokio::time::timeout(pause, leads.wait_for(|leads| !leads))
+            .await
+            .is_err()
+        {
             let began = time::now();
             match count(&tracker).await {
                 Ok(census) => publish(census),
@@ -117,7 +153,10 @@ pub(crate) async fn list(
     if leaving.is_none() {
         let mut pins = statuses(tracker, only_pins(tracker, rows)?).await?;
         pins.retain(|(_, status)| state.matches(status));
-        let pins = pins.iter().map(|(pin, status)| (pin.cid, status.complete())).collect();
+        let pins = pins
+            .iter()
+            .map(|(pin, status)| (pin.cid, status.complete()))
+            .collect();
         return Ok(CopiesResponse::List { pins, next });
     }
 
@@ -129,10 +168,19 @@ pub(crate) async fn list(
         if !state.matches(&status) {
             continue;
         }
-        for root in tracker.raft.state().catalog().pins_with(&pin.cid).map_err(storage)? {
+        for root in tracker
+            .raft
+            .state()
+            .catalog()
+            .pins_with(&pin.cid)
+            .map_err(storage)?
+        {
             let fewest = fewest_copies.entry(root).or_insert(usize::MAX);
             *fewest = status.complete().min(*fewest);
         }
     }
-    Ok(CopiesResponse::List { pins: fewest_copies.into_iter().take(PAGE).collect(), next })
+    Ok(CopiesResponse::List {
+        pins: fewest_copies.into_iter().take(PAGE).collect(),
+        next,
+    })
 }

@@ -25,8 +25,14 @@ pub struct PinCounts {
 
 impl PinCounts {
     pub fn of(&self, Subgroup { group, first, last }: Subgroup) -> u64 {
-        let Some(count) = self.groups.get(&group) else { return 0 };
-        count.by_position[usize::from(first)..=usize::from(last)].iter().copied().map(u64::from).sum()
+        let Some(count) = self.groups.get(&group) else {
+            return 0;
+        };
+        count.by_position[usize::from(first)..=usize::from(last)]
+            .iter()
+            .copied()
+            .map(u64::from)
+            .sum()
     }
 
     pub fn is_current(&self, groups: &Groups) -> bool {
@@ -40,7 +46,9 @@ impl PinCounts {
 
     /// The groups whose pins have changed, each with the version of its count.
     fn outdated(&self, groups: &Groups) -> impl Iterator<Item = (Option<u64>, Group)> {
-        let counted = groups.whole().map(|group| (self.groups.get(&group).map(|count| count.version), group));
+        let counted = groups
+            .whole()
+            .map(|group| (self.groups.get(&group).map(|count| count.version), group));
         counted.filter(|(version, group)| *version != Some(groups.pins_version(*group)))
     }
 
@@ -56,18 +64,32 @@ impl PinCounts {
                 break;
             }
             let by_position = self.count(state, group, groups.results)?;
-            self.groups.insert(group, Count { version: groups.pins_version(group), by_position });
+            self.groups.insert(
+                group,
+                Count {
+                    version: groups.pins_version(group),
+                    by_position,
+                },
+            );
         }
         Ok(())
     }
 
-    fn count(&mut self, state: &State, group: Group, with_results: bool) -> Result<Vec<u32>, StateError> {
+    fn count(
+        &mut self,
+        state: &State,
+        group: Group,
+        with_results: bool,
+    ) -> Result<Vec<u32>, StateError> {
         let mut by_position = vec![0; 256];
         let (mut after, last) = group.bounds();
         loop {
             let page = state.pins_between(&after, &last, PAGE)?;
             self.debt += page.len();
-            for (id, _) in page.iter().filter(|(_, pin)| pin.task.is_none() || with_results) {
+            for (id, _) in page
+                .iter()
+                .filter(|(_, pin)| pin.task.is_none() || with_results)
+            {
                 by_position[usize::from(Group::position(id))] += 1;
             }
 

@@ -17,7 +17,9 @@ use super::{
 use crate::base::{Cid, Kind, PeerId, Role, cbor, time};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    hold_messages::{ClusterHolds, ExpiringPin, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin},
+    hold_messages::{
+        ClusterHolds, ExpiringPin, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin,
+    },
 };
 use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, storage};
 use crate::cluster::settings;
@@ -51,8 +53,12 @@ pub async fn answer(
         }
         (HoldsRequest::RootsAbove(cid), _) => {
             from.require(Role::Master)?;
-            let roots = tokio::time::timeout(MEMBERS_TIMEOUT, member.data.roots_above(cid)).await.ok().flatten();
-            let mut roots = roots.ok_or_else(|| refused(Kind::Busy, "this member could not search its copies"))?;
+            let roots = tokio::time::timeout(MEMBERS_TIMEOUT, member.data.roots_above(cid))
+                .await
+                .ok()
+                .flatten();
+            let mut roots = roots
+                .ok_or_else(|| refused(Kind::Busy, "this member could not search its copies"))?;
             roots.truncate(MAX_ROOTS + 1);
             HoldsResponse::RootsAbove(roots)
         }
@@ -82,7 +88,9 @@ pub async fn answer(
         (HoldsRequest::ShownAbove(cid), Some(tracker)) => {
             HoldsResponse::ShownAbove(tracker.progress.shown.ancestors(cid))
         }
-        (HoldsRequest::SharedBuckets, Some(tracker)) => HoldsResponse::SharedBuckets(tracker.progress.buckets.shared()),
+        (HoldsRequest::SharedBuckets, Some(tracker)) => {
+            HoldsResponse::SharedBuckets(tracker.progress.buckets.shared())
+        }
         (HoldsRequest::CopyBuckets(root, holders), Some(tracker)) => {
             HoldsResponse::CopyBuckets(buckets::of_copies(tracker, root, holders).await)
         }
@@ -103,15 +111,21 @@ async fn sizes(member: &Replicator, roots: Vec<Cid>) -> Vec<Option<u64>> {
 
     let mut sizes = Vec::new();
     for root in roots.into_iter().take(PAGE) {
-        sizes.push(match tokio::time::timeout_at(deadline, member.data.stored_bytes(root)).await {
-            Ok(walked) => walked,
-            Err(_) => member.data.size(root).await,
-        });
+        sizes.push(
+            match tokio::time::timeout_at(deadline, member.data.stored_bytes(root)).await {
+                Ok(walked) => walked,
+                Err(_) => member.data.size(root).await,
+            },
+        );
     }
     sizes
 }
 
-fn lowered(tracker: &PinTracker, cids: Vec<Cid>, asked: Pool) -> Result<Vec<StrongerPin>, StateError> {
+fn lowered(
+    tracker: &PinTracker,
+    cids: Vec<Cid>,
+    asked: Pool,
+) -> Result<Vec<StrongerPin>, StateError> {
     let state = tracker.raft.state();
     let mut stronger = Vec::new();
     if asked.is_default() && tracker.progress.groups.borrow().pools().is_empty() {
@@ -121,19 +135,27 @@ fn lowered(tracker: &PinTracker, cids: Vec<Cid>, asked: Pool) -> Result<Vec<Stro
     let settings = state.catalog().default_copies()?;
     let has_holds = state.level()? >= HOLDS_LEVEL;
     for cid in cids {
-        let Some((newest, record)) = state.records_of(&cid)?.pop() else { continue };
+        let Some((newest, record)) = state.records_of(&cid)?.pop() else {
+            continue;
+        };
         let mut pins = state.catalog().pins_at(&EntryId::new(USER, cid), None)?;
         if !has_holds || !state.catalog().keeps(&cid)? {
             pins = vec![Entry::plain(&record)];
         }
 
         // The add goes to the pin without a name, if there is one.
-        let Some(pin) = pins.into_iter().min_by_key(|pin| pin.name.is_some()) else { continue };
+        let Some(pin) = pins.into_iter().min_by_key(|pin| pin.name.is_some()) else {
+            continue;
+        };
         let pool = pin.pool.unwrap_or(Group::of(&newest).pool);
         let copies = pool.copies(settings).target;
         if copies > asked.copies(settings).target {
             let is_protected = !pool.is_default() || pin.id != EntryId::new(USER, cid);
-            stronger.push(StrongerPin { cid, copies, protected_as: pin.name.filter(|_| is_protected) });
+            stronger.push(StrongerPin {
+                cid,
+                copies,
+                protected_as: pin.name.filter(|_| is_protected),
+            });
         }
     }
     Ok(stronger)
@@ -142,8 +164,18 @@ fn lowered(tracker: &PinTracker, cids: Vec<Cid>, asked: Pool) -> Result<Vec<Stro
 fn expiring(tracker: &PinTracker, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, StateError> {
     let mut found = Vec::new();
     for id in ids.iter().take(PAGE) {
-        for Entry { id, cid, expires_ms, .. } in tracker.raft.state().catalog().pins_at(id, None)? {
-            found.extend(expires_ms.map(|expires_ms| ExpiringPin { id, cid, expires_ms }));
+        for Entry {
+            id,
+            cid,
+            expires_ms,
+            ..
+        } in tracker.raft.state().catalog().pins_at(id, None)?
+        {
+            found.extend(expires_ms.map(|expires_ms| ExpiringPin {
+                id,
+                cid,
+                expires_ms,
+            }));
         }
     }
     Ok(found)
@@ -167,7 +199,9 @@ pub(super) async fn ask_members(
         }
     });
 
-    let answers = calls.buffer_unordered(CONCURRENT_CALLS).take_until(tokio::time::sleep(timeout));
+    let answers = calls
+        .buffer_unordered(CONCURRENT_CALLS)
+        .take_until(tokio::time::sleep(timeout));
     answers.filter_map(std::future::ready).collect().await
 }
 
@@ -182,7 +216,11 @@ pub(super) fn result_holders(
     let mut holders = BTreeSet::new();
     for node in &result.holders {
         let member = state.member(*node).map_err(storage)?;
-        holders.extend(member.filter(|member| !is_away(tracker, member)).map(|member| member.peer));
+        holders.extend(
+            member
+                .filter(|member| !is_away(tracker, member))
+                .map(|member| member.peer),
+        );
     }
     if settings::copy_results(state).map_err(storage)? {
         holders.extend(status::status_of(tracker, id, result)?.holders());
@@ -194,10 +232,15 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     let state = tracker.raft.state();
     let members = state.members().map_err(storage)?;
     let present = members.iter().filter(|member| !is_away(tracker, member));
-    let requests = present.map(|member| (member.peer, HoldsRequest::RootsAbove(cid))).collect();
+    let requests = present
+        .map(|member| (member.peer, HoldsRequest::RootsAbove(cid)))
+        .collect();
     let mut answers = ask_members(tracker, requests, MEMBERS_TIMEOUT).await;
 
-    let mut holds = ClusterHolds { has_tiers: tracker.progress.buckets.exist(), ..ClusterHolds::default() };
+    let mut holds = ClusterHolds {
+        has_tiers: tracker.progress.buckets.exist(),
+        ..ClusterHolds::default()
+    };
     let mut above = BTreeSet::new();
     for member in &members {
         match answers.remove(&member.peer) {
@@ -207,7 +250,11 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     }
 
     // Both versions of a CID name the same root.
-    let mut roots = Vec::from_iter(Cid::new_v0(*cid.hash()).ok().filter(|v0| v0.codec() == cid.codec()));
+    let mut roots = Vec::from_iter(
+        Cid::new_v0(*cid.hash())
+            .ok()
+            .filter(|v0| v0.codec() == cid.codec()),
+    );
     roots.push(Cid::new_v1(cid.codec(), *cid.hash()));
 
     // Users know the pins above a part, and not the part.
@@ -227,7 +274,9 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
             details.entries.retain(|entry| !entry.is_part());
 
             // Only the holders of its part have the CID.
-            if let Some(part) = nearest_part.get(&root).filter(|part| **part != root && details.parts.is_some())
+            if let Some(part) = nearest_part
+                .get(&root)
+                .filter(|part| **part != root && details.parts.is_some())
                 && let Some(part) = listing::details(tracker, *part).await?
             {
                 details.status.replicas = part.status.replicas;
@@ -247,7 +296,11 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
         holds.is_cut_off |= records.len() == MAX_ENTRIES;
         for (id, record) in records {
             if let Some(task) = record.task {
-                holds.results.push(HeldResult { task, root, holders: result_holders(tracker, &id, &record)? });
+                holds.results.push(HeldResult {
+                    task,
+                    root,
+                    holders: result_holders(tracker, &id, &record)?,
+                });
             }
         }
     }
@@ -261,7 +314,12 @@ fn owners_of(tracker: &PinTracker, root: &Cid) -> Result<(Vec<String>, bool), St
 
     let mut owners = BTreeSet::new();
     for pin in &pins {
-        owners.extend(catalog.owners_of(pin)?.into_iter().filter(|owner| Owner::parse(owner).whole().is_none()));
+        owners.extend(
+            catalog
+                .owners_of(pin)?
+                .into_iter()
+                .filter(|owner| Owner::parse(owner).whole().is_none()),
+        );
     }
     Ok((owners.into_iter().collect(), !pins.contains(root)))
 }
@@ -270,20 +328,40 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
     let state = tracker.raft.state();
     let rows = state.pins(after.as_ref(), PAGE).map_err(storage)?;
     let next = rows.get(PAGE - 1).map(|(id, _)| *id);
-    let (results, pins): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, record)| record.task.is_some());
+    let (results, pins): (Vec<_>, Vec<_>) = rows
+        .into_iter()
+        .partition(|(_, record)| record.task.is_some());
 
     let mut roots = Vec::new();
     for (record, status) in status::of_records(tracker, pins).await? {
         let (owners, is_part) = owners_of(tracker, &record.cid).map_err(storage)?;
         let usage = match parts_in_place_of(tracker, &status)? {
-            Some(_) => RootUsage { owners, holders: Vec::new(), bytes: Some(0), is_part },
-            None => RootUsage { owners, holders: status.holders(), bytes: None, is_part },
+            Some(_) => RootUsage {
+                owners,
+                holders: Vec::new(),
+                bytes: Some(0),
+                is_part,
+            },
+            None => RootUsage {
+                owners,
+                holders: status.holders(),
+                bytes: None,
+                is_part,
+            },
         };
         roots.push((record.cid, usage));
     }
     for (id, record) in results {
         let holders = result_holders(tracker, &id, &record)?;
-        roots.push((record.cid, RootUsage { owners: Vec::new(), holders, bytes: None, is_part: false }));
+        roots.push((
+            record.cid,
+            RootUsage {
+                owners: Vec::new(),
+                holders,
+                bytes: None,
+                is_part: false,
+            },
+        ));
     }
 
     // Every holder is asked, since one may be slow or run an earlier release.
@@ -293,16 +371,30 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
             by_holder.entry(*holder).or_default().push(position);
         }
     }
-    let request =
-        |positions: &[usize]| HoldsRequest::Sizes(positions.iter().map(|position| roots[*position].0).collect());
-    let requests = by_holder.iter().map(|(holder, positions)| (*holder, request(positions))).collect();
+    let request = |positions: &[usize]| {
+        HoldsRequest::Sizes(
+            positions
+                .iter()
+                .map(|position| roots[*position].0)
+                .collect(),
+        )
+    };
+    let requests = by_holder
+        .iter()
+        .map(|(holder, positions)| (*holder, request(positions)))
+        .collect();
 
     for (holder, answer) in ask_members(tracker, requests, MEMBERS_TIMEOUT).await {
-        let HoldsResponse::Sizes(sizes) = answer else { continue };
+        let HoldsResponse::Sizes(sizes) = answer else {
+            continue;
+        };
         for (position, size) in by_holder[&holder].iter().zip(sizes) {
             let (_, root) = &mut roots[*position];
             root.bytes = root.bytes.max(size);
         }
     }
-    Ok(HoldsResponse::Usage { roots: roots.into_iter().map(|(_, root)| root).collect(), next })
+    Ok(HoldsResponse::Usage {
+        roots: roots.into_iter().map(|(_, root)| root).collect(),
+        next,
+    })
 }

@@ -54,11 +54,23 @@ impl Turns {
     ) -> Result<Vec<Command>, StateError> {
         let groups = &reports.groups;
         self.counts.update(state, groups)?;
-        let mode = if self.counts.has_all(groups) { conditions.mode } else { conditions.mode.min(Mode::Repair) };
+        let mode = if self.counts.has_all(groups) {
+            conditions.mode
+        } else {
+            conditions.mode.min(Mode::Repair)
+        };
         let conditions = Conditions { mode, ..conditions };
 
-        let held = |subgroup| Held { subgroup, holders: groups.holders(subgroup), pins: self.counts.of(subgroup) };
-        let needed: Vec<Held> = groups.all().filter(|subgroup| groups.is_needed(subgroup.group)).map(held).collect();
+        let held = |subgroup| Held {
+            subgroup,
+            holders: groups.holders(subgroup),
+            pins: self.counts.of(subgroup),
+        };
+        let needed: Vec<Held> = groups
+            .all()
+            .filter(|subgroup| groups.is_needed(subgroup.group))
+            .map(held)
+            .collect();
         let changes = self.planner.plan(&conditions, &needed, reports);
 
         self.settled = (changes.is_empty() && self.counts.is_current(groups)).then_some(conditions);
@@ -67,17 +79,29 @@ impl Turns {
 }
 
 /// The commands for these changes, and those that take the holders from groups without pins.
-fn commands(state: &State, groups: &Groups, mut changes: Changes, now_ms: u64) -> Result<Vec<Command>, StateError> {
-    let replace =
-        |subgroup, holders: Option<&Vec<NodeId>>| Subgroups::replace(subgroup, groups.row_revision(subgroup), holders);
+fn commands(
+    state: &State,
+    groups: &Groups,
+    mut changes: Changes,
+    now_ms: u64,
+) -> Result<Vec<Command>, StateError> {
+    let replace = |subgroup, holders: Option<&Vec<NodeId>>| {
+        Subgroups::replace(subgroup, groups.row_revision(subgroup), holders)
+    };
     let mut by_byte: BTreeMap<u8, Vec<Command>> = BTreeMap::new();
 
     for group in groups.whole().filter(|group| !groups.is_needed(*group)) {
         if groups.subgroups(group).all(Subgroup::is_whole) {
             changes.insert(Subgroup::whole(group), Change::Holders(Vec::new()));
         } else {
-            let writes = groups.subgroups(group).map(|subgroup| replace(subgroup, None)).collect();
-            by_byte.entry(group.byte).or_default().push(Command::Write { writes, now_ms });
+            let writes = groups
+                .subgroups(group)
+                .map(|subgroup| replace(subgroup, None))
+                .collect();
+            by_byte
+                .entry(group.byte)
+                .or_default()
+                .push(Command::Write { writes, now_ms });
         }
     }
 
@@ -86,18 +110,29 @@ fn commands(state: &State, groups: &Groups, mut changes: Changes, now_ms: u64) -
         let byte = subgroup.group.byte;
         let writes = match change {
             Change::Holders(holders) if subgroup.is_whole() => {
-                settings.entry(byte).or_insert_with(|| groups.with(byte)).insert(subgroup.group, holders);
+                settings
+                    .entry(byte)
+                    .or_insert_with(|| groups.with(byte))
+                    .insert(subgroup.group, holders);
                 continue;
             }
             Change::Holders(holders) => vec![replace(subgroup, Some(&holders))],
             Change::Split => {
                 // The lower half has the key of the whole.
-                let Some([_, upper]) = subgroup.halves() else { continue };
+                let Some([_, upper]) = subgroup.halves() else {
+                    continue;
+                };
                 let holders = groups.holders(subgroup);
-                vec![replace(subgroup, Some(&holders)), Subgroups::replace(upper, 0, Some(&holders))]
+                vec![
+                    replace(subgroup, Some(&holders)),
+                    Subgroups::replace(upper, 0, Some(&holders)),
+                ]
             }
         };
-        by_byte.entry(byte).or_default().push(Command::Write { writes, now_ms });
+        by_byte
+            .entry(byte)
+            .or_default()
+            .push(Command::Write { writes, now_ms });
     }
     for (byte, holders) in settings {
         by_byte.entry(byte).or_default().push(Command::SetSetting {
@@ -143,19 +178,27 @@ impl PinTracker {
             if self.progress.take_news() || has_changed || is_review {
                 turns.settled = None;
             }
-            let mut commands = self.placement_changes(&mut turns).await.unwrap_or_else(|e| {
-                tracing::error!("the placement of pins cannot be read: {e}");
-                Vec::new()
-            });
+            let mut commands = self
+                .placement_changes(&mut turns)
+                .await
+                .unwrap_or_else(|e| {
+                    tracing::error!("the placement of pins cannot be read: {e}");
+                    Vec::new()
+                });
             if !commands.is_empty() {
-                tracing::info!(groups = commands.len(), "groups of pins split or get other holders");
+                tracing::info!(
+                    groups = commands.len(),
+                    "groups of pins split or get other holders"
+                );
             }
 
             if is_review {
                 reviewed_ms = boot_ms();
                 commands.extend(self.forget_former_members());
             }
-            let expiry = self.expiry().inspect_err(|e| tracing::error!("expired pins cannot be read: {e}"));
+            let expiry = self
+                .expiry()
+                .inspect_err(|e| tracing::error!("expired pins cannot be read: {e}"));
             commands.extend(expiry.unwrap_or_default());
             self.propose_in_entries(commands).await;
 
@@ -167,10 +210,13 @@ impl PinTracker {
     async fn propose_in_entries(&self, mut commands: Vec<Command>) {
         while !commands.is_empty() {
             let mut bytes = 0;
-            let fitting = commands.iter().take(MAX_ENTRY_REQUESTS / 2).take_while(|command| {
-                bytes += cbor::to_vec(command).len();
-                bytes <= MAX_ENTRY_BYTES / 2
-            });
+            let fitting = commands
+                .iter()
+                .take(MAX_ENTRY_REQUESTS / 2)
+                .take_while(|command| {
+                    bytes += cbor::to_vec(command).len();
+                    bytes <= MAX_ENTRY_BYTES / 2
+                });
             let count = fitting.count().max(1);
 
             let entry = commands.drain(..count).collect();
@@ -185,16 +231,29 @@ impl PinTracker {
         // Before the members, or the site of a new one could be taken for that of a former one.
         let with_sites: Vec<NodeId> = self.progress.sites().keys().copied().collect();
         let members = self.raft.state().members().ok()?;
-        let is_member = |node| members.binary_search_by_key(&node, |member| member.node).is_ok();
+        let is_member = |node| {
+            members
+                .binary_search_by_key(&node, |member| member.node)
+                .is_ok()
+        };
         self.progress.prune(is_member, boot_ms());
 
-        let former = with_sites.into_iter().filter(|node| !is_member(*node)).take(MAX_PRUNED);
+        let former = with_sites
+            .into_iter()
+            .filter(|node| !is_member(*node))
+            .take(MAX_PRUNED);
         let writes = Vec::from_iter(former.map(|node| Sites::write(&Sites::key(node), None)));
-        (!writes.is_empty()).then(|| Command::Write { writes, now_ms: self.raft.now_ms() })
+        (!writes.is_empty()).then(|| Command::Write {
+            writes,
+            now_ms: self.raft.now_ms(),
+        })
     }
 
     /// How many copies are wanted, and which members can hold them.
-    pub fn fitness_of_members(&self, now: u64) -> Result<(Copies, BTreeMap<NodeId, Fitness>), StateError> {
+    pub fn fitness_of_members(
+        &self,
+        now: u64,
+    ) -> Result<(Copies, BTreeMap<NodeId, Fitness>), StateError> {
         let state = self.raft.state();
         let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
         let members = state.members()?;
@@ -202,7 +261,15 @@ impl PinTracker {
             if self.members.is_outdated(member.node) {
                 return (member.node, Fitness::Leaving);
             }
-            (member.node, fitness(member, self.members.health(member.node, now), delay_ms, now_ms))
+            (
+                member.node,
+                fitness(
+                    member,
+                    self.members.health(member.node, now),
+                    delay_ms,
+                    now_ms,
+                ),
+            )
         };
         Ok((copies, members.iter().map(of).collect()))
     }
@@ -226,16 +293,26 @@ impl PinTracker {
         };
 
         let mut masters = state.members()?;
-        masters.retain(|member| member.role == Role::Master || has_splits && is_earlier(member.node) == Some(true));
+        masters.retain(|member| {
+            member.role == Role::Master || has_splits && is_earlier(member.node) == Some(true)
+        });
         let mut sites = self.progress.sites().clone();
         sites.retain(|node, _| members.contains_key(node));
         let topology = Topology::new(masters.iter().map(|master| master.node).collect(), &sites);
 
         // A member's release is known from its first report.
         let mut rooms = self.progress.rooms(now);
-        let unknown = members.keys().filter(|node| has_splits && is_earlier(**node).is_none());
+        let unknown = members
+            .keys()
+            .filter(|node| has_splits && is_earlier(**node).is_none());
         rooms.extend(unknown.map(|node| (*node, Room::Scarce)));
-        Ok(Conditions { mode, copies, members, topology, rooms })
+        Ok(Conditions {
+            mode,
+            copies,
+            members,
+            topology,
+            rooms,
+        })
     }
 
     async fn placement_changes(&self, turns: &mut Turns) -> Result<Vec<Command>, ClusterError> {
@@ -250,14 +327,23 @@ impl PinTracker {
 
         // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
         let ignored = self.progress.unavailable(&conditions.members, now);
-        let reports = Reports { ignored, ..self.progress.complete(now) };
+        let reports = Reports {
+            ignored,
+            ..self.progress.complete(now)
+        };
 
         let raft = self.raft.clone();
         let mut moved = std::mem::take(turns);
         let planning = spawn_blocking(move || {
             let began = time::now();
             let commands = moved.plan(raft.state(), conditions, &reports, raft.now_ms());
-            (Turns { took: began.elapsed(), ..moved }, commands)
+            (
+                Turns {
+                    took: began.elapsed(),
+                    ..moved
+                },
+                commands,
+            )
         });
         let (returned, commands) = planning.await.map_err(|_| ClusterError::Stopped)?;
         *turns = returned;

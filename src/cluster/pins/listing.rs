@@ -42,7 +42,11 @@ impl Page {
 }
 
 pub(super) async fn list(tracker: &PinTracker, query: PinQuery) -> Result<PinList, ClusterError> {
-    let page = Page { entries: Vec::new(), bytes: 0, limit: query.limit.unwrap_or(PAGE).clamp(1, PAGE) };
+    let page = Page {
+        entries: Vec::new(),
+        bytes: 0,
+        limit: query.limit.unwrap_or(PAGE).clamp(1, PAGE),
+    };
     if query.filter == Filter::default() {
         by_id(tracker, query, page).await
     } else {
@@ -50,23 +54,53 @@ pub(super) async fn list(tracker: &PinTracker, query: PinQuery) -> Result<PinLis
     }
 }
 
-async fn by_index(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Result<PinList, ClusterError> {
-    let (state, after) = (tracker.raft.state(), query.after.as_ref().map(|after| after.as_slice()));
+async fn by_index(
+    tracker: &PinTracker,
+    query: PinQuery,
+    mut page: Page,
+) -> Result<PinList, ClusterError> {
+    let (state, after) = (
+        tracker.raft.state(),
+        query.after.as_ref().map(|after| after.as_slice()),
+    );
     let limit = page.limit;
     let mut take = |entry: Entry| entry.is_request_in(RequestState::Failed) || page.push(entry);
-    let next = state.catalog().search(&query.filter, after, limit, &mut take).map_err(storage)?;
+    let next = state
+        .catalog()
+        .search(&query.filter, after, limit, &mut take)
+        .map_err(storage)?;
     let mut rows: Vec<Row> = Vec::new();
     for entry in &page.entries {
         rows.extend(state.records_of(&entry.cid).map_err(storage)?.pop());
     }
     let copies = copies(tracker, &query, rows).await?;
-    Ok(PinList { pins: joined(page, &copies), next: next.map(Into::into) })
+    Ok(PinList {
+        pins: joined(page, &copies),
+        next: next.map(Into::into),
+    })
 }
 
-async fn by_id(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Result<PinList, ClusterError> {
-    let after = query.after.as_ref().map(|after| after.as_slice().try_into().map(PinId)).transpose();
-    let after = after.map_err(|_| refused(Kind::Invalid, "'after' is no 'next' of an earlier page of this list"))?;
-    let (rows, mut next) = status::page(tracker, &status::groups_for(tracker, query.state, None)?, after)?;
+async fn by_id(
+    tracker: &PinTracker,
+    query: PinQuery,
+    mut page: Page,
+) -> Result<PinList, ClusterError> {
+    let after = query
+        .after
+        .as_ref()
+        .map(|after| after.as_slice().try_into().map(PinId))
+        .transpose();
+    let after = after.map_err(|_| {
+        refused(
+            Kind::Invalid,
+            "'after' is no 'next' of an earlier page of this list",
+        )
+    })?;
+    let (rows, mut next) = status::page(
+        tracker,
+        &status::groups_for(tracker, query.state, None)?,
+        after,
+    )?;
     let mut rows = status::only_pins(tracker, rows)?;
     if query.state.is_none() && rows.len() > page.limit {
         rows.truncate(page.limit);
@@ -74,21 +108,32 @@ async fn by_id(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Result<
     }
     let copies = copies(tracker, &query, rows.clone()).await?;
     let catalog = tracker.raft.state().catalog();
-    rows.retain(|(_, pin)| copies.get(&pin.cid).is_some_and(|copies| copies.index == pin.index));
+    rows.retain(|(_, pin)| {
+        copies
+            .get(&pin.cid)
+            .is_some_and(|copies| copies.index == pin.index)
+    });
     for (at, (id, pin)) in rows.iter().enumerate() {
         // The root before an update is no longer listed.
         let is_listed = |entry: &Entry| entry.cid == pin.cid && !entry.is_part();
         let entry = match catalog.keeping(&pin.cid, 1).map_err(storage)?.pop() {
             None => Some(Entry::plain(pin)),
             Some(entry) if is_listed(&entry) => Some(entry),
-            Some(_) => catalog.keeping_jobs_last(&pin.cid, PAGE).map_err(storage)?.into_iter().find(is_listed),
+            Some(_) => catalog
+                .keeping_jobs_last(&pin.cid, PAGE)
+                .map_err(storage)?
+                .into_iter()
+                .find(is_listed),
         };
         if entry.is_some_and(|entry| !page.push(entry)) && at + 1 < rows.len() {
             next = Some(*id);
             break;
         }
     }
-    Ok(PinList { pins: joined(page, &copies), next: next.map(|id| id.0.to_vec().into()) })
+    Ok(PinList {
+        pins: joined(page, &copies),
+        next: next.map(|id| id.0.to_vec().into()),
+    })
 }
 
 struct Copies {
@@ -99,29 +144,55 @@ struct Copies {
 }
 
 /// The copies of those records that are in the query's state.
-async fn copies(tracker: &PinTracker, query: &PinQuery, rows: Vec<Row>) -> Result<HashMap<Cid, Copies>, ClusterError> {
+async fn copies(
+    tracker: &PinTracker,
+    query: &PinQuery,
+    rows: Vec<Row>,
+) -> Result<HashMap<Cid, Copies>, ClusterError> {
     let mut statuses = status::statuses(tracker, rows).await?;
     statuses.retain(|(_, status)| query.state.is_none_or(|state| state.matches(status)));
     let counts = statuses.into_iter().map(|(pin, status)| {
-        (pin.cid, Copies { index: pin.index, complete: status.complete(), target: status.target })
+        (
+            pin.cid,
+            Copies {
+                index: pin.index,
+                complete: status.complete(),
+                target: status.target,
+            },
+        )
     });
     Ok(counts.collect())
 }
 
 fn joined(page: Page, copies: &HashMap<Cid, Copies>) -> Vec<ListedPin> {
     let listed = |entry: Entry| {
-        let Copies { complete, target, .. } = *copies.get(&entry.cid)?;
-        Some(ListedPin { entry, complete, target })
+        let Copies {
+            complete, target, ..
+        } = *copies.get(&entry.cid)?;
+        Some(ListedPin {
+            entry,
+            complete,
+            target,
+        })
     };
     page.entries.into_iter().filter_map(listed).collect()
 }
 
-pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<PinDetails>, ClusterError> {
+pub(super) async fn details(
+    tracker: &PinTracker,
+    cid: Cid,
+) -> Result<Option<PinDetails>, ClusterError> {
     let state = tracker.raft.state();
     // The entries first: without them a record that is being removed would look like a plain pin.
-    let mut entries = state.catalog().keeping_jobs_last(&cid, MAX_ENTRIES).map_err(storage)?;
+    let mut entries = state
+        .catalog()
+        .keeping_jobs_last(&cid, MAX_ENTRIES)
+        .map_err(storage)?;
     let newest = state.records_of(&cid).map_err(storage)?.pop();
-    let Some((pin, mut status)) = status::of_records(tracker, Vec::from_iter(newest)).await?.pop() else {
+    let Some((pin, mut status)) = status::of_records(tracker, Vec::from_iter(newest))
+        .await?
+        .pop()
+    else {
         return Ok(None);
     };
     let parts = Box::pin(survey(tracker, &mut status)).await?;
@@ -130,10 +201,30 @@ pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<Pin
     }
     let (mut zones, mut addrs, peers) = (Vec::new(), Vec::new(), tracker.link.net.peers());
     for copy in &status.replicas {
-        zones.push(state.row::<Sites>(&Sites::key(copy.node)).map_err(storage)?.and_then(|site| site.zone));
-        let known =
-            if copy.peer == tracker.link.peer { peers.announce_addrs() } else { peers.addresses_of(&copy.peer) };
-        addrs.extend(known.into_iter().take(ADDRS_PER_HOLDER).filter_map(|address| address.with_p2p(copy.peer).ok()));
+        zones.push(
+            state
+                .row::<Sites>(&Sites::key(copy.node))
+                .map_err(storage)?
+                .and_then(|site| site.zone),
+        );
+        let known = if copy.peer == tracker.link.peer {
+            peers.announce_addrs()
+        } else {
+            peers.addresses_of(&copy.peer)
+        };
+        addrs.extend(
+            known
+                .into_iter()
+                .take(ADDRS_PER_HOLDER)
+                .filter_map(|address| address.with_p2p(copy.peer).ok()),
+        );
     }
-    Ok(Some(PinDetails { status, zones, addrs, entries, has_tiers: tracker.progress.buckets.exist(), parts }))
+    Ok(Some(PinDetails {
+        status,
+        zones,
+        addrs,
+        entries,
+        has_tiers: tracker.progress.buckets.exist(),
+        parts,
+    }))
 }

@@ -30,7 +30,10 @@ impl Origins {
 
     /// The member that was the last to add pins before this one was applied. `now_ms` counts from 1970.
     pub fn of(&self, pin: &PinRecord, now_ms: u64) -> Option<PeerId> {
-        let last = self.0.partition_point(|(applied, _)| *applied < pin.index).checked_sub(1)?;
+        let last = self
+            .0
+            .partition_point(|(applied, _)| *applied < pin.index)
+            .checked_sub(1)?;
         (now_ms.saturating_sub(pin.time_ms) < RECENT_MS).then(|| self.0[last].1)
     }
 }
@@ -42,7 +45,13 @@ mod tests {
     #[test]
     fn a_recent_pin_is_from_the_member_that_added_last_before_it() {
         let cid = "bafkqaaa".parse().unwrap();
-        let pin = |index| PinRecord { cid, holders: Vec::new(), task: None, index, time_ms: 0 };
+        let pin = |index| PinRecord {
+            cid,
+            holders: Vec::new(),
+            task: None,
+            index,
+            time_ms: 0,
+        };
         let (mut origins, first, second) = (Origins::default(), PeerId::random(), PeerId::random());
         for (peer, applied) in [(first, 10), (first, 12), (second, 14)] {
             origins.adding(peer, applied);
@@ -51,7 +60,12 @@ mod tests {
         assert_eq!(found, [None, Some(first), Some(first), Some(second)]);
         assert_eq!(origins.of(&pin(15), RECENT_MS), None);
 
-        (20..).take(MAX_CHANGES).for_each(|applied| origins.adding(PeerId::random(), applied));
-        assert_eq!((origins.0.len(), origins.of(&pin(15), 0)), (MAX_CHANGES, None));
+        (20..)
+            .take(MAX_CHANGES)
+            .for_each(|applied| origins.adding(PeerId::random(), applied));
+        assert_eq!(
+            (origins.0.len(), origins.of(&pin(15), 0)),
+            (MAX_CHANGES, None)
+        );
     }
 }

@@ -38,7 +38,14 @@ pub fn next_holders(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
-    next_holders_with(&Topology::default(), group, holders, members, complete, copies)
+    next_holders_with(
+        &Topology::default(),
+        group,
+        holders,
+        members,
+        complete,
+        copies,
+    )
 }
 
 /// As [`next_holders`], in as many zones as possible. Masters hold only the copies for which there are too few workers, or
@@ -51,7 +58,14 @@ pub(super) fn next_holders_with(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
-    next_holders_by(topology, &topology.hashed(group), holders, members, complete, copies)
+    next_holders_by(
+        topology,
+        &topology.hashed(group),
+        holders,
+        members,
+        complete,
+        copies,
+    )
 }
 
 /// As [`next_holders_with`], for a group that prefers the members that are lowest in `order`.
@@ -65,32 +79,71 @@ pub(super) fn next_holders_by<K: Ord>(
 ) -> Vec<NodeId> {
     let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
     // Removed members hold nothing any more.
-    let mut next: Vec<NodeId> = holders.iter().copied().filter(|node| members.contains_key(node)).collect();
-    let fit: Vec<NodeId> = members.iter().filter(|(_, is)| **is == Fitness::Fit).map(|(node, _)| *node).collect();
+    let mut next: Vec<NodeId> = holders
+        .iter()
+        .copied()
+        .filter(|node| members.contains_key(node))
+        .collect();
+    let fit: Vec<NodeId> = members
+        .iter()
+        .filter(|(_, is)| **is == Fitness::Fit)
+        .map(|(node, _)| *node)
+        .collect();
     let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
     let counts = |node: &NodeId| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away);
-    let (counted, target): (Vec<NodeId>, _) = (next.iter().copied().filter(counts).collect(), copies.target);
+    let (counted, target): (Vec<NodeId>, _) =
+        (next.iter().copied().filter(counts).collect(), copies.target);
     let spare = additions(topology, order, &counted, &fit, target);
     let with = |fitness| next.iter().copied().find(|node| is(node, fitness));
     // A failing holder does not stand for its zone.
-    let ranked = if topology.has_zones() { &counted } else { &next };
-    let lowest = topology.best(order, &[], ranked, ranked.len()).pop().filter(|_| counted.len() > target);
+    let ranked = if topology.has_zones() {
+        &counted
+    } else {
+        &next
+    };
+    let lowest = topology
+        .best(order, &[], ranked, ranked.len())
+        .pop()
+        .filter(|_| counted.len() > target);
     if !spare.is_empty() {
         next.extend(spare);
     } else if let Some(dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
         // Only when enough others have everything. Silent and failing members may recover, so they count as able.
-        let able = members.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).take(target).count();
-        let staying = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit));
-        let others: Vec<NodeId> = staying.clone().copied().filter(|node| complete(*node)).collect();
+        let able = members
+            .values()
+            .filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving))
+            .take(target)
+            .count();
+        let staying = next
+            .iter()
+            .filter(|node| **node != dropped && is(node, Fitness::Fit));
+        let others: Vec<NodeId> = staying
+            .clone()
+            .copied()
+            .filter(|node| complete(*node))
+            .collect();
         let keeps_zones = topology.spread(&others) >= topology.spread(staying).min(target);
         // No operator waits for a lost member to be empty, and it may come back with the only copy.
-        let needed = if is(&dropped, Fitness::Lost) { copies.target } else { able };
+        let needed = if is(&dropped, Fitness::Lost) {
+            copies.target
+        } else {
+            able
+        };
         if others.len() >= needed.max(copies.min).max(1) && keeps_zones {
             next.retain(|node| *node != dropped);
         }
-    } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
+    } else if next.len() < copies.max
+        && next
+            .iter()
+            .all(|node| is(node, Fitness::Fit) && complete(*node))
+    {
         // A member that ranks higher takes a copy; the one that ranks lowest gives it up afterwards.
-        next.extend(topology.best(order, &[], &fit, target).into_iter().find(|node| !next.contains(node)));
+        next.extend(
+            topology
+                .best(order, &[], &fit, target)
+                .into_iter()
+                .find(|node| !next.contains(node)),
+        );
     }
     next.sort_unstable();
     next
@@ -104,18 +157,31 @@ fn additions<K: Ord>(
     fit: &[NodeId],
     target: usize,
 ) -> Vec<NodeId> {
-    let (workers, masters): (Vec<NodeId>, Vec<NodeId>) = counted.iter().partition(|node| !topology.is_master(node));
+    let (workers, masters): (Vec<NodeId>, Vec<NodeId>) =
+        counted.iter().partition(|node| !topology.is_master(node));
     let mut zones = topology.spread(counted);
     if workers.len() >= target && (!topology.has_zones() || zones >= target) {
         return Vec::new();
     }
     // A worker also takes a copy that a master has, unless that is the only one in its zone.
     let replaceable = masters.len() - (zones - topology.spread(&workers));
-    let candidates: Vec<NodeId> = fit.iter().copied().filter(|node| !counted.contains(node)).collect();
+    let candidates: Vec<NodeId> = fit
+        .iter()
+        .copied()
+        .filter(|node| !counted.contains(node))
+        .collect();
     let mut holders = counted.to_vec();
     for node in topology.best(order, counted, &candidates, target) {
         let adds_zone = zones < target && topology.spread(holders.iter().chain([&node])) > zones;
-        if !adds_zone && holders.len() >= target + if topology.is_master(&node) { 0 } else { replaceable } {
+        if !adds_zone
+            && holders.len()
+                >= target
+                    + if topology.is_master(&node) {
+                        0
+                    } else {
+                        replaceable
+                    }
+        {
             break;
         }
         zones += usize::from(adds_zone);
@@ -132,7 +198,11 @@ mod tests {
 
     use super::*;
 
-    const COPIES: Copies = Copies { min: 1, target: 2, max: 3 };
+    const COPIES: Copies = Copies {
+        min: 1,
+        target: 2,
+        max: 3,
+    };
 
     fn members(count: u64) -> BTreeMap<NodeId, Fitness> {
         (1..=count).map(|n| (NodeId(n), Fitness::Fit)).collect()
@@ -157,18 +227,32 @@ mod tests {
 
     #[test]
     fn groups_spread_evenly_and_few_move_when_members_change() {
-        let place = |members: &BTreeMap<NodeId, Fitness>, from: &[Vec<NodeId>]| -> Vec<Vec<NodeId>> {
-            let from = |group: u8| from.get(usize::from(group)).cloned().unwrap_or_default();
-            (0..=255).map(|group| settled(group, from(group), members, COPIES)).collect()
+        let place =
+            |members: &BTreeMap<NodeId, Fitness>, from: &[Vec<NodeId>]| -> Vec<Vec<NodeId>> {
+                let from = |group: u8| from.get(usize::from(group)).cloned().unwrap_or_default();
+                (0..=255)
+                    .map(|group| settled(group, from(group), members, COPIES))
+                    .collect()
+            };
+        let held = |placed: &[Vec<NodeId>], n: u64| {
+            placed
+                .iter()
+                .filter(|holders| holders.contains(&NodeId(n)))
+                .count()
         };
-        let held =
-            |placed: &[Vec<NodeId>], n: u64| placed.iter().filter(|holders| holders.contains(&NodeId(n))).count();
         let ten = place(&members(10), &[]);
         assert!(ten.iter().all(|holders| holders.len() == 2));
-        assert!((1..=10).all(|n| (30..=75).contains(&held(&ten, n))), "{ten:?}");
+        assert!(
+            (1..=10).all(|n| (30..=75).contains(&held(&ten, n))),
+            "{ten:?}"
+        );
         // The eleventh takes its share, and nothing else moves.
         let eleven = place(&members(11), &ten);
-        let moved = ten.iter().zip(&eleven).filter(|(before, after)| before != after).count();
+        let moved = ten
+            .iter()
+            .zip(&eleven)
+            .filter(|(before, after)| before != after)
+            .count();
         assert_eq!(moved, held(&eleven, 11));
         assert!((30..=75).contains(&moved), "{moved}");
         let mut without = members(11);
@@ -208,10 +292,20 @@ mod tests {
     #[test]
     fn a_drained_holder_waits_for_a_silent_member_to_take_its_copy() {
         let [fit, drained, silent] = [1, 2, 3].map(NodeId);
-        let mut three = BTreeMap::from([(fit, Fitness::Fit), (drained, Fitness::Leaving), (silent, Fitness::Away)]);
-        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, drained]);
+        let mut three = BTreeMap::from([
+            (fit, Fitness::Fit),
+            (drained, Fitness::Leaving),
+            (silent, Fitness::Away),
+        ]);
+        assert_eq!(
+            settled(7, vec![fit, drained], &three, COPIES),
+            [fit, drained]
+        );
         three.insert(silent, Fitness::Fit);
-        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, silent]);
+        assert_eq!(
+            settled(7, vec![fit, drained], &three, COPIES),
+            [fit, silent]
+        );
         // With no member to wait for, the drain ends.
         three.insert(silent, Fitness::Leaving);
         assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit]);
@@ -222,11 +316,21 @@ mod tests {
         let [fit, silent, third] = [1, 2, 3].map(NodeId);
         for fitness in [Fitness::Away, Fitness::Lost] {
             let two = BTreeMap::from([(fit, Fitness::Fit), (silent, fitness)]);
-            assert!((0..=255).all(|group| settled(group, vec![fit, silent], &two, COPIES) == [fit, silent]));
+            assert!(
+                (0..=255)
+                    .all(|group| settled(group, vec![fit, silent], &two, COPIES) == [fit, silent])
+            );
         }
         // It does not hold up a drain, and goes when another member has its copy.
-        let mut three = BTreeMap::from([(fit, Fitness::Fit), (silent, Fitness::Lost), (third, Fitness::Leaving)]);
-        assert_eq!(settled(7, vec![fit, silent, third], &three, COPIES), [fit, silent]);
+        let mut three = BTreeMap::from([
+            (fit, Fitness::Fit),
+            (silent, Fitness::Lost),
+            (third, Fitness::Leaving),
+        ]);
+        assert_eq!(
+            settled(7, vec![fit, silent, third], &three, COPIES),
+            [fit, silent]
+        );
         three.insert(third, Fitness::Fit);
         assert_eq!(settled(7, vec![fit, silent], &three, COPIES), [fit, third]);
     }

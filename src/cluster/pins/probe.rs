@@ -31,18 +31,35 @@ pub(crate) async fn stored(repo: &Repo, roots: &[Cid]) -> Vec<bool> {
 pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinId, PeerId)> {
     let sources: BTreeSet<PeerId> = pins.iter().filter_map(|(_, root)| root.source).collect();
     let mut others = link.net.peers().connected();
-    others.retain(|info| !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_3));
+    others.retain(|info| {
+        !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_3)
+    });
     others.sort_by_cached_key(|_| random::u64());
-    let peers = sources.into_iter().chain(others.into_iter().map(|info| info.peer)).filter(|peer| *peer != link.peer);
+    let peers = sources
+        .into_iter()
+        .chain(others.into_iter().map(|info| info.peer))
+        .filter(|peer| *peer != link.peer);
     let peers: Vec<PeerId> = peers.take(MAX_PEERS).collect();
     let roots: Vec<Cid> = pins.iter().map(|(_, root)| root.cid).collect();
     let request = RpcRequest::Copies(CopiesRequest::Stored(roots.clone()));
-    let mut answers = join_all(peers.iter().map(|peer| link.call_member(*peer, request.clone(), TIMEOUT))).await;
-    answers.push(Ok(RpcResponse::Copies(CopiesResponse::Stored(stored(&link.repo, &roots).await))));
+    let mut answers = join_all(
+        peers
+            .iter()
+            .map(|peer| link.call_member(*peer, request.clone(), TIMEOUT)),
+    )
+    .await;
+    answers.push(Ok(RpcResponse::Copies(CopiesResponse::Stored(
+        stored(&link.repo, &roots).await,
+    ))));
     let mut found = Vec::new();
     for (peer, answer) in peers.into_iter().chain([link.peer]).zip(answers) {
         if let Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) = answer {
-            found.extend(pins.iter().zip(has).filter(|(_, has)| *has).map(|((pin, _), _)| (*pin, peer)));
+            found.extend(
+                pins.iter()
+                    .zip(has)
+                    .filter(|(_, has)| *has)
+                    .map(|((pin, _), _)| (*pin, peer)),
+            );
         }
     }
     found

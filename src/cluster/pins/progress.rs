@@ -93,7 +93,9 @@ impl Progress {
     /// Has all members try failed copies again.
     pub fn retry(&self) {
         self.groups.send_modify(|groups| groups.retries += 1);
-        lock(&self.reporters).values().for_each(|reporter| reporter.changes.send_replace(()));
+        lock(&self.reporters)
+            .values()
+            .for_each(|reporter| reporter.changes.send_replace(()));
     }
 
     pub(super) fn sites(&self) -> MutexGuard<'_, BTreeMap<NodeId, Site>> {
@@ -102,7 +104,11 @@ impl Progress {
 
     /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it nothing.
     pub(super) async fn wait_for(&self, node: NodeId, wanted: impl Fn(HeldGroups) -> bool) {
-        let mut changes = lock(&self.reporters).entry(node).or_default().changes.subscribe();
+        let mut changes = lock(&self.reporters)
+            .entry(node)
+            .or_default()
+            .changes
+            .subscribe();
         loop {
             let held = self.groups.borrow().of(node);
             if wanted(held) || changes.changed().await.is_err() {
@@ -113,7 +119,10 @@ impl Progress {
 
     pub(super) fn wake(&self, affected: &Affected) {
         let reporters = lock(&self.reporters);
-        affected.iter().filter_map(|node| reporters.get(node)).for_each(|reporter| reporter.changes.send_replace(()));
+        affected
+            .iter()
+            .filter_map(|node| reporters.get(node))
+            .for_each(|reporter| reporter.changes.send_replace(()));
     }
 
     /// Notes the feature level of a member's build.
@@ -123,7 +132,9 @@ impl Progress {
 
     /// `None` until the member has reported to this master.
     pub(super) fn level(&self, node: NodeId) -> Option<u32> {
-        lock(&self.reporters).get(&node).map(|reporter| reporter.level)
+        lock(&self.reporters)
+            .get(&node)
+            .map(|reporter| reporter.level)
     }
 
     /// Whether the reports have changed since the last call.
@@ -153,9 +164,9 @@ impl Progress {
         drop(reporters);
 
         let is_repeated = report.open == 0
-            && self
-                .reported(node, now_ms)
-                .is_some_and(|last| last.open == 0 && last.groups == report.groups && last.unlisted == report.unlisted);
+            && self.reported(node, now_ms).is_some_and(|last| {
+                last.open == 0 && last.groups == report.groups && last.unlisted == report.unlisted
+            });
         lock(&self.reports).insert(node, (now_ms, Arc::new(report)));
         self.has_news.fetch_or(!is_repeated, Ordering::SeqCst);
     }
@@ -163,15 +174,28 @@ impl Progress {
     /// A member's last report, if it is recent.
     pub fn reported(&self, node: NodeId, now_ms: u64) -> Option<Arc<ReplicaReport>> {
         let reports = lock(&self.reports);
-        reports.get(&node).filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS).map(|(_, report)| report.clone())
+        reports
+            .get(&node)
+            .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
+            .map(|(_, report)| report.clone())
     }
 
     /// The resources of these members, by their last reports.
     pub fn resources(&self, members: &[Member], now_ms: u64) -> Vec<MemberResources> {
-        let of = |Member { peer, node, role, .. }: &Member| {
+        let of = |Member {
+                      peer, node, role, ..
+                  }: &Member| {
             let resources = self.reported(*node, now_ms)?.resources;
-            let disk_trend = lock(&self.reporters).get(node).and_then(|reporter| reporter.disk.per_hour());
-            Some(MemberResources { peer: *peer, node: *node, role: *role, resources, disk_trend })
+            let disk_trend = lock(&self.reporters)
+                .get(node)
+                .and_then(|reporter| reporter.disk.per_hour());
+            Some(MemberResources {
+                peer: *peer,
+                node: *node,
+                role: *role,
+                resources,
+                disk_trend,
+            })
         };
         members.iter().filter_map(of).collect()
     }
@@ -182,16 +206,24 @@ impl Progress {
         let groups = self.groups.borrow();
         let reports = lock(&self.reports);
         let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
-        for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
+        for (node, (_, report)) in reports
+            .iter()
+            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS)
+        {
             // The rest of a damaged copy may be all that there is, and its lost blocks may come back.
-            let without_copy = report.failed.iter().filter(|(_, reason)| !reason.ends_with(KEEPS_REST));
+            let without_copy = report
+                .failed
+                .iter()
+                .filter(|(_, reason)| !reason.ends_with(KEEPS_REST));
             without_copy.for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
         }
         let is = |node, fitness| members.get(node) == Some(&fitness);
         failed.retain(|pin, nodes| {
             let holders = groups.holders_of(pin);
             let leaving = holders.iter().any(|(node, _)| is(node, Fitness::Leaving));
-            holders.iter().all(|(node, _)| nodes.contains(node) || (leaving && is(node, Fitness::Lost)))
+            holders
+                .iter()
+                .all(|(node, _)| nodes.contains(node) || (leaving && is(node, Fitness::Lost)))
         });
         failed.into_keys().collect()
     }
@@ -200,9 +232,17 @@ impl Progress {
     pub fn complete(&self, now_ms: u64) -> Reports {
         let groups = self.groups.borrow().clone();
         let all = lock(&self.reports);
-        let recent = all.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS);
-        let reports = recent.map(|(node, (_, report))| (*node, report.clone())).collect();
-        Reports { groups, reports, ignored: BTreeSet::new() }
+        let recent = all
+            .iter()
+            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS);
+        let reports = recent
+            .map(|(node, (_, report))| (*node, report.clone()))
+            .collect();
+        Reports {
+            groups,
+            reports,
+            ignored: BTreeSet::new(),
+        }
     }
 
     /// Those of these groups that have their target of complete holders whose report `counts`.
@@ -217,7 +257,8 @@ impl Progress {
         of.retain(|group| {
             let mut subgroups = groups.subgroups(*group).peekable();
             subgroups.peek().is_some()
-                && subgroups.all(|subgroup| self.is_covered(&groups, subgroup, copies, &counts, now_ms))
+                && subgroups
+                    .all(|subgroup| self.is_covered(&groups, subgroup, copies, &counts, now_ms))
         });
         of
     }
@@ -234,8 +275,10 @@ impl Progress {
         let mut holders = groups.holders(subgroup);
         holders.retain(|node| {
             let report = self.reported(*node, now_ms);
-            let version = report.and_then(|report| complete_version(&report, subgroup, &BTreeSet::new()));
-            version.is_some_and(|version| groups.is_newest(subgroup, *node, version)) && counts(*node)
+            let version =
+                report.and_then(|report| complete_version(&report, subgroup, &BTreeSet::new()));
+            version.is_some_and(|version| groups.is_newest(subgroup, *node, version))
+                && counts(*node)
         });
         holders.len() >= subgroup.group.pool.copies(copies).target
     }
@@ -243,7 +286,10 @@ impl Progress {
     /// The pins that some member lists as missing or failed.
     pub(super) fn open_pins(&self, now_ms: u64) -> BTreeSet<PinId> {
         let mut open = BTreeSet::new();
-        for (_, report) in lock(&self.reports).values().filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS) {
+        for (_, report) in lock(&self.reports)
+            .values()
+            .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
+        {
             open.extend(report.missing.iter().copied());
             open.extend(report.failed.iter().map(|(pin, _)| *pin));
         }
@@ -252,12 +298,34 @@ impl Progress {
 
     /// The members that have no space for a copy, or had none lately.
     pub(super) fn rooms(&self, now_ms: u64) -> BTreeMap<NodeId, Room> {
-        let was_full = |reporter: &Reporter| reporter.full_ms.is_some_and(|at| now_ms.saturating_sub(at) < SCARCE_MS);
-        let scarce: Vec<NodeId> =
-            lock(&self.reporters).iter().filter(|(_, reporter)| was_full(reporter)).map(|(node, _)| *node).collect();
+        let was_full = |reporter: &Reporter| {
+            reporter
+                .full_ms
+                .is_some_and(|at| now_ms.saturating_sub(at) < SCARCE_MS)
+        };
+        let scarce: Vec<NodeId> = lock(&self.reporters)
+            .iter()
+            .filter(|(_, reporter)| was_full(reporter))
+            .map(|(node, _)| *node)
+            .collect();
 
-        let is_full = |node| self.reported(node, now_ms).is_some_and(|report| report.full);
-        scarce.into_iter().map(|node| (node, if is_full(node) { Room::Full } else { Room::Scarce })).collect()
+        let is_full = |node| {
+            self.reported(node, now_ms)
+                .is_some_and(|report| report.full)
+        };
+        scarce
+            .into_iter()
+            .map(|node| {
+                (
+                    node,
+                    if is_full(node) {
+                        Room::Full
+                    } else {
+                        Room::Scarce
+                    },
+                )
+            })
+            .collect()
     }
 }
 

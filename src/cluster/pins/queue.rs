@@ -55,7 +55,11 @@ impl CopyQueue {
     /// Adds a pin to the index of its stage, or removes it.
     fn index(&mut self, pin: PinId, (rank, stage): (Rank, Stage), listed: bool) {
         fn update<T: Ord>(set: &mut BTreeSet<T>, entry: T, listed: bool) {
-            let _ = if listed { set.insert(entry) } else { set.remove(&entry) };
+            let _ = if listed {
+                set.insert(entry)
+            } else {
+                set.remove(&entry)
+            };
         }
         match stage {
             Stage::New => update(&mut self.new, (rank, pin), listed),
@@ -80,7 +84,15 @@ impl CopyQueue {
             Some((rank, stage)) if self.is_running(&pin) => (rank.found, *stage),
             _ => (false, Stage::New),
         };
-        self.set(pin, Rank { found, untried: true, version }, stage);
+        self.set(
+            pin,
+            Rank {
+                found,
+                untried: true,
+                version,
+            },
+            stage,
+        );
         self.unprobed.insert(pin);
     }
 
@@ -92,23 +104,49 @@ impl CopyQueue {
     }
 
     pub fn is_running(&self, pin: &PinId) -> bool {
-        matches!(self.pins.get(pin), Some((_, Stage::Short(_) | Stage::Long | Stage::Preempted)))
+        matches!(
+            self.pins.get(pin),
+            Some((_, Stage::Short(_) | Stage::Long | Stage::Preempted))
+        )
     }
 
     /// A member stores the pin's root block.
     pub fn found(&mut self, pin: PinId) {
         if let Some(&(rank @ Rank { found: false, .. }, stage)) = self.pins.get(&pin) {
-            self.set(pin, Rank { found: true, ..rank }, if stage == Stage::Deferred { Stage::New } else { stage });
+            self.set(
+                pin,
+                Rank {
+                    found: true,
+                    ..rank
+                },
+                if stage == Stage::Deferred {
+                    Stage::New
+                } else {
+                    stage
+                },
+            );
         }
     }
 
     /// A copy was aborted, or has failed and is tried again at `retry_ms`.
     pub fn ended(&mut self, pin: PinId, retry_ms: Option<u64>) {
-        let Some(&(rank, stage)) = self.pins.get(&pin) else { return };
+        let Some(&(rank, stage)) = self.pins.get(&pin) else {
+            return;
+        };
         match retry_ms {
-            Some(at) => self.set(pin, Rank { found: false, untried: false, ..rank }, Stage::Backoff(at)),
+            Some(at) => self.set(
+                pin,
+                Rank {
+                    found: false,
+                    untried: false,
+                    ..rank
+                },
+                Stage::Backoff(at),
+            ),
             // It may have been found while it was aborted.
-            None if stage != Stage::Preempted || rank.found && self.is_stalled() => self.set(pin, rank, Stage::New),
+            None if stage != Stage::Preempted || rank.found && self.is_stalled() => {
+                self.set(pin, rank, Stage::New)
+            }
             None => self.set(pin, rank, Stage::Deferred),
         }
     }
@@ -120,7 +158,14 @@ impl CopyQueue {
 
     fn end_backoffs(&mut self, now_ms: u64) {
         while let Some(&(_, pin)) = self.backoff.first().filter(|(until, _)| *until <= now_ms) {
-            self.set(pin, Rank { found: false, ..self.pins[&pin].0 }, Stage::Deferred);
+            self.set(
+                pin,
+                Rank {
+                    found: false,
+                    ..self.pins[&pin].0
+                },
+                Stage::Deferred,
+            );
             self.unprobed.insert(pin);
         }
     }
@@ -128,7 +173,8 @@ impl CopyQueue {
     /// Ends all backoffs, and has the roots of waiting pins looked for again.
     pub fn retry_now(&mut self) {
         self.end_backoffs(u64::MAX);
-        self.unprobed.extend(self.new.iter().chain(&self.deferred).map(|(_, pin)| *pin));
+        self.unprobed
+            .extend(self.new.iter().chain(&self.deferred).map(|(_, pin)| *pin));
     }
 
     /// When the first backoff ends.
@@ -139,28 +185,56 @@ impl CopyQueue {
     /// Fills both lanes; returns the copies to start.
     pub fn start(&mut self, now_ms: u64) -> Vec<PinId> {
         self.end_backoffs(now_ms);
-        let short = self.new.iter().rev().take(PARALLEL - self.short.len()).map(|new| (*new, Stage::Short(now_ms)));
-        let long = self.deferred.iter().rev().take(PARALLEL - self.long.len()).map(|old| (*old, Stage::Long));
+        let short = self
+            .new
+            .iter()
+            .rev()
+            .take(PARALLEL - self.short.len())
+            .map(|new| (*new, Stage::Short(now_ms)));
+        let long = self
+            .deferred
+            .iter()
+            .rev()
+            .take(PARALLEL - self.long.len())
+            .map(|old| (*old, Stage::Long));
         let starting: Vec<_> = short.chain(long).collect();
-        starting.iter().for_each(|((rank, pin), stage)| self.set(*pin, *rank, *stage));
+        starting
+            .iter()
+            .for_each(|((rank, pin), stage)| self.set(*pin, *rank, *stage));
         starting.into_iter().map(|((_, pin), _)| pin).collect()
     }
 
     /// The running copies whose root blocks are not found yet.
     pub fn searching(&self) -> impl Iterator<Item = PinId> {
-        self.short.iter().chain(&self.long).filter(|(rank, _)| !rank.found).map(|(_, pin)| *pin)
+        self.short
+            .iter()
+            .chain(&self.long)
+            .filter(|(rank, _)| !rank.found)
+            .map(|(_, pin)| *pin)
     }
 
     /// Up to `limit` pins to ask other members for; none unless pins wait behind a copy that finds nothing.
     pub fn take_unprobed(&mut self, limit: usize) -> Vec<PinId> {
-        let limit = if self.is_stalled() && self.new.len() + self.deferred.len() > 0 { limit } else { 0 };
-        std::iter::from_fn(|| self.unprobed.pop_first()).take(limit).collect()
+        let limit = if self.is_stalled() && self.new.len() + self.deferred.len() > 0 {
+            limit
+        } else {
+            0
+        };
+        std::iter::from_fn(|| self.unprobed.pop_first())
+            .take(limit)
+            .collect()
     }
 
     /// Ends the time slices that are over, as far as new pins wait; returns the copies to abort.
     pub fn preempt(&mut self, now_ms: u64) -> Vec<PinId> {
         let is_over = |pin: &PinId| matches!(self.pins[pin].1, Stage::Short(since) if since + SLICE_MS <= now_ms);
-        let over: Vec<_> = self.short.iter().filter(|(_, pin)| is_over(pin)).take(self.new.len()).copied().collect();
+        let over: Vec<_> = self
+            .short
+            .iter()
+            .filter(|(_, pin)| is_over(pin))
+            .take(self.new.len())
+            .copied()
+            .collect();
         let mut aborted = Vec::new();
         for (rank, pin) in over.into_iter().rev() {
             let loser = match self.long.first() {
@@ -189,7 +263,10 @@ mod tests {
 
     /// Runs the time slice with this number, in which no copy ends by itself.
     fn slice(queue: &mut CopyQueue, number: u64) -> Vec<PinId> {
-        queue.preempt(number * SLICE_MS).into_iter().for_each(|pin| queue.ended(pin, None));
+        queue
+            .preempt(number * SLICE_MS)
+            .into_iter()
+            .for_each(|pin| queue.ended(pin, None));
         queue.start(number * SLICE_MS)
     }
 
@@ -198,14 +275,21 @@ mod tests {
         let mut queue = CopyQueue::default();
         (1..=10_000).for_each(|n| queue.push(pin(n), 1));
         let mut started = BTreeSet::from_iter(slice(&mut queue, 0));
-        assert_eq!(queue.take_unprobed(usize::MAX), [], "nothing has stalled yet");
+        assert_eq!(
+            queue.take_unprobed(usize::MAX),
+            [],
+            "nothing has stalled yet"
+        );
         started.extend(slice(&mut queue, 1));
         assert_eq!(queue.take_unprobed(usize::MAX).len(), 10_000);
         queue.push(pin(0), 2);
         queue.found(pin(1));
         for number in 2..200 {
             started.extend(slice(&mut queue, number));
-            assert!(queue.is_running(&pin(0)) && queue.is_running(&pin(1)), "slice {number}");
+            assert!(
+                queue.is_running(&pin(0)) && queue.is_running(&pin(1)),
+                "slice {number}"
+            );
             assert!(queue.searching().count() < 2 * PARALLEL);
         }
         assert_eq!(started.len(), 10_001, "each has had a slice");

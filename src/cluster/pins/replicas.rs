@@ -40,7 +40,11 @@ struct Missing {
 impl Missing {
     fn reported_reason(&self) -> Option<String> {
         let reason = &self.error.as_ref()?.reason;
-        Some(if self.stored == Stored::NoCopy { reason.clone() } else { shortened(format!("{reason}{KEEPS_REST}")) })
+        Some(if self.stored == Stored::NoCopy {
+            reason.clone()
+        } else {
+            shortened(format!("{reason}{KEEPS_REST}"))
+        })
     }
 }
 
@@ -73,7 +77,14 @@ pub struct Replicas {
 impl Replicas {
     pub fn add(&mut self, pin: PinId, root: Root) {
         let version = self.groups.get(&Group::of(&pin)).copied().unwrap_or(0);
-        let new = Missing { root, failures: 0, error: None, version, unpinned: false, stored: Stored::NoCopy };
+        let new = Missing {
+            root,
+            failures: 0,
+            error: None,
+            version,
+            unpinned: false,
+            stored: Stored::NoCopy,
+        };
         if !self.missing.contains_key(&pin) {
             self.queue.push(pin, version);
         }
@@ -97,16 +108,26 @@ impl Replicas {
     /// Counts a stored copy as missing.
     pub fn add_damaged(&mut self, pin: PinId, cid: Cid) {
         self.add(pin, Root { cid, source: None });
-        self.missing.entry(pin).and_modify(|missing| missing.stored = Stored::Damaged);
+        self.missing
+            .entry(pin)
+            .and_modify(|missing| missing.stored = Stored::Damaged);
     }
 
     pub fn damaged(&self) -> Vec<PinId> {
-        self.missing.iter().filter(|(_, missing)| missing.stored == Stored::Damaged).map(|(pin, _)| *pin).collect()
+        self.missing
+            .iter()
+            .filter(|(_, missing)| missing.stored == Stored::Damaged)
+            .map(|(pin, _)| *pin)
+            .collect()
     }
 
     /// A damaged copy has all its blocks again.
     pub fn restore(&mut self, pin: &PinId) {
-        let Some(missing) = self.missing.get_mut(pin).filter(|missing| missing.stored == Stored::Damaged) else {
+        let Some(missing) = self
+            .missing
+            .get_mut(pin)
+            .filter(|missing| missing.stored == Stored::Damaged)
+        else {
             return;
         };
         if self.queue.is_running(pin) {
@@ -136,7 +157,9 @@ impl Replicas {
     /// Forgets a group that this member does not hold any more.
     pub fn release(&mut self, group: Group) {
         self.groups.remove(&group);
-        self.missing_in(group).iter().for_each(|pin| self.remove(pin));
+        self.missing_in(group)
+            .iter()
+            .for_each(|pin| self.remove(pin));
     }
 
     /// Ends the pauses of failed copies if one lacked space, which dropped copies have made.
@@ -153,7 +176,9 @@ impl Replicas {
 
     /// Whether a running copy is not wanted any more.
     pub fn is_needless(&self, pin: &PinId) -> bool {
-        self.missing.get(pin).is_some_and(|missing| missing.unpinned || missing.stored == Stored::Restored)
+        self.missing
+            .get(pin)
+            .is_some_and(|missing| missing.unpinned || missing.stored == Stored::Restored)
     }
 
     pub fn remove(&mut self, pin: &PinId) {
@@ -173,11 +198,14 @@ impl Replicas {
     /// The state of each copy, with the reason of a failure; a group must have been read at the given version.
     pub fn states(&self, pins: &[(PinId, u64)]) -> Vec<(String, Option<String>)> {
         let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
-            Some(Missing { error: Some(error), .. }) => ("failed".into(), Some(error.reason.clone())),
+            Some(Missing {
+                error: Some(error), ..
+            }) => ("failed".into(), Some(error.reason.clone())),
             Some(_) if self.queue.is_running(pin) => ("copying".into(), None),
-            None if self.doubted_until(Group::of(pin)) >= Some(*version) => {
-                ("queued".into(), Some("the member has lost blocks, and is checking its copies".into()))
-            }
+            None if self.doubted_until(Group::of(pin)) >= Some(*version) => (
+                "queued".into(),
+                Some("the member has lost blocks, and is checking its copies".into()),
+            ),
             None if self.groups.get(&Group::of(pin)) >= Some(version) => ("pinned".into(), None),
             _ => ("queued".into(), None),
         };
@@ -186,34 +214,48 @@ impl Replicas {
 
     /// These missing pins with their content.
     pub fn roots(&self, pins: impl IntoIterator<Item = PinId>) -> Vec<(PinId, Root)> {
-        pins.into_iter().filter_map(|pin| Some((pin, self.missing.get(&pin)?.root))).collect()
+        pins.into_iter()
+            .filter_map(|pin| Some((pin, self.missing.get(&pin)?.root)))
+            .collect()
     }
 
     /// `peer` stores the root block of a missing pin.
     pub fn found(&mut self, pin: PinId, peer: Option<PeerId>) {
-        self.missing.entry(pin).and_modify(|missing| missing.root.source = peer.or(missing.root.source));
+        self.missing
+            .entry(pin)
+            .and_modify(|missing| missing.root.source = peer.or(missing.root.source));
         self.queue.found(pin);
     }
 
     /// The pins that are missing in a group.
     pub fn missing_in(&self, of: Group) -> BTreeSet<PinId> {
         let (before, last) = of.bounds();
-        let missing = self.missing.range(before..=last).filter(|(_, missing)| !missing.unpinned);
+        let missing = self
+            .missing
+            .range(before..=last)
+            .filter(|(_, missing)| !missing.unpinned);
         missing.map(|(pin, _)| *pin).collect()
     }
 
     pub fn report(&self) -> ReplicaReport {
-        let groups = self.groups.iter().map(|(group, version)| GroupVersion { group: *group, version: *version });
+        let groups = self.groups.iter().map(|(group, version)| GroupVersion {
+            group: *group,
+            version: *version,
+        });
         let (mut failed, missing): (Vec<_>, Vec<_>) = self
             .missing
             .iter()
             .filter(|(_, missing)| !missing.unpinned)
             .partition(|(_, missing)| missing.error.is_some());
         let open = (failed.len() + missing.len()) as u64;
-        let full = failed.iter().any(|(_, missing)| missing.error.as_ref().is_some_and(|error| error.full));
+        let full = failed
+            .iter()
+            .any(|(_, missing)| missing.error.as_ref().is_some_and(|error| error.full));
         let cut_off = failed.split_off(failed.len().min(MAX_FAILED));
-        let failed: Vec<_> =
-            failed.into_iter().filter_map(|(pin, missing)| Some((*pin, missing.reported_reason()?))).collect();
+        let failed: Vec<_> = failed
+            .into_iter()
+            .filter_map(|(pin, missing)| Some((*pin, missing.reported_reason()?)))
+            .collect();
         let (rest, mut unlisted) = (MAX_LISTED - failed.len(), BTreeMap::new());
         // Not while many are being copied: each group that they complete would cost a log entry.
         for (pin, missing) in cut_off.into_iter().filter(|_| missing.len() <= rest) {
@@ -229,10 +271,17 @@ impl Replicas {
         }
         ReplicaReport {
             groups: groups.collect(),
-            missing: missing.into_iter().take(rest).map(|(pin, _)| *pin).collect(),
+            missing: missing
+                .into_iter()
+                .take(rest)
+                .map(|(pin, _)| *pin)
+                .collect(),
             failed,
             open,
-            unlisted: unlisted.into_iter().map(|(group, version)| GroupVersion { group, version }).collect(),
+            unlisted: unlisted
+                .into_iter()
+                .map(|(group, version)| GroupVersion { group, version })
+                .collect(),
             full,
             orphans: self.orphans.clone(),
             retries: self.retries,
@@ -249,23 +298,41 @@ impl Replicas {
 
     /// The time until a copy can be tried again.
     pub fn next_try(&self, now_ms: u64) -> Duration {
-        self.queue.next_retry_ms().map_or(RETRY.1, |next| Duration::from_millis(next.saturating_sub(now_ms)))
+        self.queue.next_retry_ms().map_or(RETRY.1, |next| {
+            Duration::from_millis(next.saturating_sub(now_ms))
+        })
     }
 
     /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be dropped.
-    pub fn done(&mut self, pin: &PinId, result: Option<Result<(), CopyError>>, now_ms: u64, jitter: f64) -> bool {
-        let Some(missing) = self.missing.get_mut(pin) else { return false };
+    pub fn done(
+        &mut self,
+        pin: &PinId,
+        result: Option<Result<(), CopyError>>,
+        now_ms: u64,
+        jitter: f64,
+    ) -> bool {
+        let Some(missing) = self.missing.get_mut(pin) else {
+            return false;
+        };
         if missing.unpinned || missing.stored == Stored::Restored || result == Some(Ok(())) {
             self.queue.remove(pin);
-            return self.missing.remove(pin).is_some_and(|missing| missing.unpinned);
+            return self
+                .missing
+                .remove(pin)
+                .is_some_and(|missing| missing.unpinned);
         }
-        let retry_ms = result.and_then(Result::err).map(|CopyError { reason, full }| {
-            missing.failures += 1;
-            self.lacked_space |= full;
-            missing.error = Some(CopyError { reason: shortened(reason), full });
-            let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
-            now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64
-        });
+        let retry_ms = result
+            .and_then(Result::err)
+            .map(|CopyError { reason, full }| {
+                missing.failures += 1;
+                self.lacked_space |= full;
+                missing.error = Some(CopyError {
+                    reason: shortened(reason),
+                    full,
+                });
+                let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
+                now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64
+            });
         self.queue.ended(*pin, retry_ms);
         false
     }
@@ -278,7 +345,10 @@ fn shortened(reason: String) -> String {
         return reason;
     }
     let end = &reason[reason.ceil_char_boundary(reason.len() - (MAX_REASON_BYTES - CUT.len()))..];
-    format!("{CUT}{}", end.split_once(' ').map_or(end, |(_, words)| words))
+    format!(
+        "{CUT}{}",
+        end.split_once(' ').map_or(end, |(_, words)| words)
+    )
 }
 
 #[cfg(test)]
@@ -291,7 +361,10 @@ mod tests {
     }
 
     fn root() -> Root {
-        Root { cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()), source: None }
+        Root {
+            cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()),
+            source: None,
+        }
     }
 
     #[test]
@@ -302,10 +375,25 @@ mod tests {
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
             assert_eq!(replicas.due(now), [(pin, root())]);
             assert!(replicas.due(now).is_empty(), "it is running");
-            replicas.done(&pin, Some(Err(CopyError { reason: "no provider".into(), full: false })), now, 0.0);
-            assert_eq!(replicas.next_try(now), Duration::from_millis(pause), "failure {nth}");
+            replicas.done(
+                &pin,
+                Some(Err(CopyError {
+                    reason: "no provider".into(),
+                    full: false,
+                })),
+                now,
+                0.0,
+            );
+            assert_eq!(
+                replicas.next_try(now),
+                Duration::from_millis(pause),
+                "failure {nth}"
+            );
             let report = replicas.report();
-            assert_eq!((report.open, report.missing.len(), &report.failed[0].1[..]), (1, 0, "no provider"));
+            assert_eq!(
+                (report.open, report.missing.len(), &report.failed[0].1[..]),
+                (1, 0, "no provider")
+            );
             now += pause;
         }
         assert!(!replicas.done(&pin, Some(Ok(())), now, 0.0));
@@ -322,7 +410,13 @@ mod tests {
         replicas.mark_read(group, 6, &[]);
 
         let report = replicas.report();
-        assert_eq!((complete_version(&report, group), report.unlisted_until(group)), (None, Some(5)));
+        assert_eq!(
+            (
+                complete_version(&report, group),
+                report.unlisted_until(group)
+            ),
+            (None, Some(5))
+        );
         let states = replicas.states(&[(pin, 5), (pin, 6)]);
         assert_eq!([&states[0].0, &states[1].0], ["queued", "pinned"]);
 
@@ -333,7 +427,10 @@ mod tests {
     #[test]
     fn a_long_reason_keeps_its_remedy() {
         let reason = shortened(format!("{}; raise storage.max", "voll ä ".repeat(40)));
-        assert!(reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"), "{reason}");
+        assert!(
+            reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"),
+            "{reason}"
+        );
         assert!(shortened("ä".repeat(200)).len() <= MAX_REASON_BYTES);
     }
 
@@ -344,7 +441,13 @@ mod tests {
             replicas.add(pin, root());
             assert_eq!(replicas.due(0).len(), 1);
             replicas.remove(&pin);
-            assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
+            assert_eq!(
+                (
+                    replicas.report(),
+                    replicas.missing_in(Group::of(&pin)).len()
+                ),
+                (ReplicaReport::default(), 0)
+            );
             if again {
                 replicas.add(pin, root());
             }
@@ -362,6 +465,9 @@ mod tests {
         replicas.remove(&pin);
         replicas.add(pin, root());
         assert!(!replicas.done(&pin, None, 0, 0.0));
-        assert_eq!((replicas.report().missing, replicas.due(0)), (vec![pin], vec![(pin, root())]));
+        assert_eq!(
+            (replicas.report().missing, replicas.due(0)),
+            (vec![pin], vec![(pin, root())])
+        );
     }
 }

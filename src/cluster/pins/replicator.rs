@@ -55,22 +55,38 @@ fn owner(pin: &PinId) -> String {
 }
 
 fn group_prefix(group: Group) -> String {
-    format!("{OWNERS}{}", data_encoding::HEXLOWER.encode(&group.prefix()))
+    format!(
+        "{OWNERS}{}",
+        data_encoding::HEXLOWER.encode(&group.prefix())
+    )
 }
 
 /// The pins of a group that this member has copies of.
 async fn kept(member: &Replicator, group: Group) -> BTreeSet<PinId> {
     let owners = member.data.kept(group_prefix(group)).await;
-    owners.iter().filter_map(|owner| pin_of(owner)).filter(|pin| Group::of(pin) == group).collect()
+    owners
+        .iter()
+        .filter_map(|owner| pin_of(owner))
+        .filter(|pin| Group::of(pin) == group)
+        .collect()
 }
 
 /// The groups that this member has copies in.
 async fn kept_groups(member: &Replicator) -> BTreeSet<Group> {
-    member.data.kept(OWNERS.into()).await.iter().filter_map(|owner| pin_of(owner)).map(|pin| Group::of(&pin)).collect()
+    member
+        .data
+        .kept(OWNERS.into())
+        .await
+        .iter()
+        .filter_map(|owner| pin_of(owner))
+        .map(|pin| Group::of(&pin))
+        .collect()
 }
 
 fn pin_of(owner: &str) -> Option<PinId> {
-    let bytes = data_encoding::HEXLOWER.decode(owner.strip_prefix(OWNERS)?.as_bytes()).ok()?;
+    let bytes = data_encoding::HEXLOWER
+        .decode(owner.strip_prefix(OWNERS)?.as_bytes())
+        .ok()?;
     Some(PinId(bytes.try_into().ok()?))
 }
 
@@ -101,13 +117,24 @@ impl Copies {
         }
         drop_copies(member, &mut unwanted).await;
         let mut replicas = lock(&member.replicas);
-        self.aborts.iter().filter(|(pin, _)| replicas.is_needless(pin)).for_each(|(_, copy)| copy.abort());
+        self.aborts
+            .iter()
+            .filter(|(pin, _)| replicas.is_needless(pin))
+            .for_each(|(_, copy)| copy.abort());
         for (pin, Root { cid, source }) in replicas.due(boot_ms()) {
             let link = member.link.clone();
-            let wanted = Wanted { link, data: member.data.clone(), pin, owner: owner(&pin), root: cid, source };
+            let wanted = Wanted {
+                link,
+                data: member.data.clone(),
+                pin,
+                owner: owner(&pin),
+                root: cid,
+                source,
+            };
             let (copy, abort) = abortable(copying::copy(wanted));
             self.aborts.insert(pin, abort);
-            self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
+            self.running
+                .push(Box::pin(copy.map(move |result| (pin, result.ok()))));
         }
     }
 
@@ -115,12 +142,23 @@ impl Copies {
     async fn preempt(&mut self, member: &Replicator) {
         let (pins, roots): (Vec<_>, Vec<_>) = {
             let replicas = lock(&member.replicas);
-            replicas.roots(replicas.queue.searching()).into_iter().map(|(pin, root)| (pin, root.cid)).unzip()
+            replicas
+                .roots(replicas.queue.searching())
+                .into_iter()
+                .map(|(pin, root)| (pin, root.cid))
+                .unzip()
         };
         let stored = self.during(probe::stored(&member.link.repo, &roots)).await;
         let queue = &mut lock(&member.replicas).queue;
-        pins.into_iter().zip(stored).filter(|(_, stored)| *stored).for_each(|(pin, _)| queue.found(pin));
-        queue.preempt(boot_ms()).iter().filter_map(|pin| self.aborts.get(pin)).for_each(AbortHandle::abort);
+        pins.into_iter()
+            .zip(stored)
+            .filter(|(_, stored)| *stored)
+            .for_each(|(pin, _)| queue.found(pin));
+        queue
+            .preempt(boot_ms())
+            .iter()
+            .filter_map(|pin| self.aborts.get(pin))
+            .for_each(AbortHandle::abort);
     }
 
     /// Awaits `work` while the running copies continue.
@@ -155,7 +193,9 @@ pub async fn run(member: Arc<Replicator>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         copies.advance(&member).await;
-        let unprobed = replicas().queue.take_unprobed(if probing.is_empty() { PAGE } else { 0 });
+        let unprobed = replicas()
+            .queue
+            .take_unprobed(if probing.is_empty() { PAGE } else { 0 });
         if !unprobed.is_empty() {
             probing.push(probe::find(member.link.clone(), replicas().roots(unprobed)));
         }
@@ -257,8 +297,15 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
         let resources = resources::usable(&member.link.repo, member.link.metrics.attempts());
         let mut unreached = member.link.candidates(None);
         unreached.retain(|master| !member.link.net.peers().is_connected(master));
-        let report = ReplicaReport { resources, unreached, ..report };
-        let request = RpcRequest::Replicas { report: Box::new(report), wait_ms: WAIT.as_millis() as u32 };
+        let report = ReplicaReport {
+            resources,
+            unreached,
+            ..report
+        };
+        let request = RpcRequest::Replicas {
+            report: Box::new(report),
+            wait_ms: WAIT.as_millis() as u32,
+        };
         match member.link.call_leader(request, WAIT + CALL_LIMIT).await? {
             RpcResponse::Replicas(held) => Ok(held),
             _ => Err(unexpected(member.link.peer)),
@@ -267,8 +314,14 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
 }
 
 /// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
-async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups) -> Result<(), ClusterError> {
-    copies.during(space::adopt_log(&member.link, held.log)).await?;
+async fn follow(
+    member: &Arc<Replicator>,
+    copies: &mut Copies,
+    held: HeldGroups,
+) -> Result<(), ClusterError> {
+    copies
+        .during(space::adopt_log(&member.link, held.log))
+        .await?;
     member.data.set_copy_rate(held.copy_rate);
     let replicas = || lock(&member.replicas);
     if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
@@ -278,10 +331,18 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
     if ![0, held.log].contains(&std::mem::replace(&mut replicas().log, held.log)) {
         // The placement of a backup may name members that have long passed their copies on to this one.
         let groups = std::mem::take(&mut replicas().groups);
-        groups.into_keys().filter(|group| !wanted.contains(group)).for_each(|group| replicas().release(group));
+        groups
+            .into_keys()
+            .filter(|group| !wanted.contains(group))
+            .for_each(|group| replicas().release(group));
         replicas().orphans = kept_groups(member).await;
     }
-    let had: BTreeSet<Group> = replicas().groups.keys().chain(&held.covered).copied().collect();
+    let had: BTreeSet<Group> = replicas()
+        .groups
+        .keys()
+        .chain(&held.covered)
+        .copied()
+        .collect();
     let mut unwanted = Vec::new();
     for group in had.difference(&wanted) {
         replicas().release(*group);
@@ -297,23 +358,52 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
     drop_copies(member, &mut unwanted).await;
     let changed = |held: &GroupVersion| {
         let replicas = replicas();
-        replicas.groups.get(&held.group) != Some(&held.version) || replicas.orphans.contains(&held.group)
+        replicas.groups.get(&held.group) != Some(&held.version)
+            || replicas.orphans.contains(&held.group)
     };
-    let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
+    let (mut unread, mut at_once) = (
+        held.groups
+            .into_iter()
+            .filter(changed)
+            .collect::<Vec<_>>()
+            .into_iter(),
+        1,
+    );
     while unread.len() > 0 {
         let began = time::now();
-        let reads = unread.by_ref().take(at_once).map(|GroupVersion { group, version }| async move {
-            read_group(member, group, version).await.map(|changes| (group, version, changes))
-        });
+        let reads =
+            unread
+                .by_ref()
+                .take(at_once)
+                .map(|GroupVersion { group, version }| async move {
+                    read_group(member, group, version)
+                        .await
+                        .map(|changes| (group, version, changes))
+                });
         // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
         let read = copies.during(join_all(reads)).await;
-        at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
+        at_once = if began.elapsed() < QUICK {
+            MAX_READS.min(2 * at_once)
+        } else {
+            at_once.div_ceil(2)
+        };
         let applied = read.into_iter().try_for_each(|read| {
-            let (group, version, GroupChanges { added, changed, removed, has_orphans }) = read?;
+            let (
+                group,
+                version,
+                GroupChanges {
+                    added,
+                    changed,
+                    removed,
+                    has_orphans,
+                },
+            ) = read?;
             let mut replicas = replicas();
             removed.iter().for_each(|pin| replicas.remove(pin));
             unwanted.extend(removed);
-            added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
+            added
+                .into_iter()
+                .for_each(|(pin, root)| replicas.add(pin, root));
             replicas.mark_read(group, version, &changed);
             replicas.orphans.extend(has_orphans.then_some(group));
             Ok::<_, ClusterError>(())
@@ -345,11 +435,18 @@ struct GroupChanges {
 
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
 /// read, unless some were removed.
-async fn read_group(member: &Arc<Replicator>, of: Group, version: u64) -> Result<GroupChanges, ClusterError> {
+async fn read_group(
+    member: &Arc<Replicator>,
+    of: Group,
+    version: u64,
+) -> Result<GroupChanges, ClusterError> {
     let kept = kept(member, of).await;
     let since = lock(&member.replicas).groups.get(&of).copied().unwrap_or(0);
     let (mut pins, scanned) = read_pins(member, of, since, version).await?;
-    let known: BTreeSet<PinId> = kept.union(&lock(&member.replicas).missing_in(of)).copied().collect();
+    let known: BTreeSet<PinId> = kept
+        .union(&lock(&member.replicas).missing_in(of))
+        .copied()
+        .collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
     let (changed, mut removed) = (pins.keys().copied().collect(), Vec::new());
     if known.len() + new != scanned {
@@ -361,9 +458,18 @@ async fn read_group(member: &Arc<Replicator>, of: Group, version: u64) -> Result
     pins.retain(|pin, _| !known.contains(pin));
 
     let may_have_orphans = lock(&member.replicas).orphans.contains(&of);
-    let needed = if may_have_orphans { shares::needed(&member.link, &removed).await? } else { BTreeSet::new() };
+    let needed = if may_have_orphans {
+        shares::needed(&member.link, &removed).await?
+    } else {
+        BTreeSet::new()
+    };
     removed.retain(|pin| !needed.contains(pin) || !kept.contains(pin));
-    Ok(GroupChanges { added: pins, changed, removed, has_orphans: !needed.is_empty() })
+    Ok(GroupChanges {
+        added: pins,
+        changed,
+        removed,
+        has_orphans: !needed.is_empty(),
+    })
 }
 
 /// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.
@@ -375,15 +481,29 @@ async fn read_pins(
 ) -> Result<(BTreeMap<PinId, Root>, usize), ClusterError> {
     let (mut pins, mut scanned, mut after) = (BTreeMap::new(), 0, None);
     loop {
-        let request = RpcRequest::Pins { group: Some(group), since, after };
+        let request = RpcRequest::Pins {
+            group: Some(group),
+            since,
+            after,
+        };
         let RpcResponse::Pins(page) = member.link.call_leader(request, PAGE_LIMIT).await? else {
             return Err(unexpected(member.link.peer));
         };
         if page.applied < version {
-            return Err(ClusterError::Busy { what: "a master that has yet to apply the newest pins" });
+            return Err(ClusterError::Busy {
+                what: "a master that has yet to apply the newest pins",
+            });
         }
         let sources = BTreeMap::from_iter(page.sources);
-        pins.extend(page.pins.into_iter().map(|(pin, cid)| (pin, Root { cid, source: sources.get(&pin).copied() })));
+        pins.extend(page.pins.into_iter().map(|(pin, cid)| {
+            (
+                pin,
+                Root {
+                    cid,
+                    source: sources.get(&pin).copied(),
+                },
+            )
+        }));
         scanned += page.scanned as usize;
         after = page.next;
         if after.is_none() {

@@ -16,11 +16,14 @@ fn within<T>(sorted: &[T], subgroup: Subgroup, id: impl Fn(&T) -> PinId) -> &[T]
         return sorted;
     }
     let (before, last) = subgroup.bounds();
-    &sorted[sorted.partition_point(|entry| id(entry) <= before)..sorted.partition_point(|entry| id(entry) <= last)]
+    &sorted[sorted.partition_point(|entry| id(entry) <= before)
+        ..sorted.partition_point(|entry| id(entry) <= last)]
 }
 
 fn lists_failure(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSet<PinId>) -> bool {
-    within(&report.failed, subgroup, |(pin, _)| *pin).iter().any(|(pin, _)| !ignored.contains(pin))
+    within(&report.failed, subgroup, |(pin, _)| *pin)
+        .iter()
+        .any(|(pin, _)| !ignored.contains(pin))
 }
 
 fn may_have_failed(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSet<PinId>) -> bool {
@@ -31,12 +34,19 @@ fn may_have_failed(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSe
 }
 
 fn version_read(report: &ReplicaReport, subgroup: Subgroup) -> Option<u64> {
-    let at = report.groups.binary_search_by_key(&subgroup.group, |held| held.group).ok()?;
+    let at = report
+        .groups
+        .binary_search_by_key(&subgroup.group, |held| held.group)
+        .ok()?;
     Some(report.groups[at].version)
 }
 
 /// The log index up to which a holder has every pin of a subgroup, but for failed ones that are `ignored`.
-pub fn complete_version(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSet<PinId>) -> Option<u64> {
+pub fn complete_version(
+    report: &ReplicaReport,
+    subgroup: Subgroup,
+    ignored: &BTreeSet<PinId>,
+) -> Option<u64> {
     let is_open = report.unlisted_until(subgroup.group).is_some()
         || !within(&report.missing, subgroup, |pin| *pin).is_empty()
         || lists_failure(report, subgroup, ignored);
@@ -62,17 +72,22 @@ impl Reports {
 
 impl Reported for Reports {
     fn is_complete(&self, subgroup: Subgroup, holder: NodeId) -> bool {
-        let version = self.reports.get(&holder).and_then(|report| complete_version(report, subgroup, &self.ignored));
+        let version = self
+            .reports
+            .get(&holder)
+            .and_then(|report| complete_version(report, subgroup, &self.ignored));
         version.is_some_and(|version| self.groups.is_newest(subgroup, holder, version))
     }
 
     fn has_failed(&self, subgroup: Subgroup, holder: NodeId) -> bool {
-        self.reports.get(&holder).is_some_and(|report| may_have_failed(report, subgroup, &self.ignored))
+        self.reports
+            .get(&holder)
+            .is_some_and(|report| may_have_failed(report, subgroup, &self.ignored))
     }
 
     fn lacks_space(&self, subgroup: Subgroup, holder: NodeId) -> bool {
-        self.reports
-            .get(&holder)
-            .is_some_and(|report| report.full && may_have_failed(report, subgroup, &BTreeSet::new()))
+        self.reports.get(&holder).is_some_and(|report| {
+            report.full && may_have_failed(report, subgroup, &BTreeSet::new())
+        })
     }
 }

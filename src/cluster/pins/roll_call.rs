@@ -36,23 +36,41 @@ impl<'a> RollCall<'a> {
         let expected = RollCall { tracker, members };
 
         let answers = expected.ask(&[]).await;
-        let has_answered = |answer: &Response| matches!(answer, Ok(_) | Err(ClusterError::Outdated { .. }));
-        let answered = expected.members.into_iter().zip(answers).filter(|(_, answer)| has_answered(answer));
-        RollCall { tracker, members: answered.map(|(member, _)| member).collect() }
+        let has_answered =
+            |answer: &Response| matches!(answer, Ok(_) | Err(ClusterError::Outdated { .. }));
+        let answered = expected
+            .members
+            .into_iter()
+            .zip(answers)
+            .filter(|(_, answer)| has_answered(answer));
+        RollCall {
+            tracker,
+            members: answered.map(|(member, _)| member).collect(),
+        }
     }
 
     /// Moves these members to a list of their own.
     pub fn split_off(&mut self, peers: &[PeerId]) -> Self {
-        let members = self.members.extract_if(.., |member| peers.contains(&member.peer)).collect();
-        RollCall { tracker: self.tracker, members }
+        let members = self
+            .members
+            .extract_if(.., |member| peers.contains(&member.peer))
+            .collect();
+        RollCall {
+            tracker: self.tracker,
+            members,
+        }
     }
 
     pub fn leave_out_drained(&mut self) {
-        self.members.retain(|member| member.state != MemberState::Draining);
+        self.members
+            .retain(|member| member.state != MemberState::Draining);
     }
 
     pub fn masters(&self) -> usize {
-        self.members.iter().filter(|member| member.role == Role::Master && member.state == MemberState::Alive).count()
+        self.members
+            .iter()
+            .filter(|member| member.role == Role::Master && member.state == MemberState::Alive)
+            .count()
     }
 
     pub fn has(&self, node: NodeId) -> bool {
@@ -61,14 +79,19 @@ impl<'a> RollCall<'a> {
 
     /// The number of members that take new copies.
     pub fn possible_holders(&self) -> usize {
-        let takes_copies =
-            |member: &&Member| member.state == MemberState::Alive && !self.tracker.members.is_outdated(member.node);
+        let takes_copies = |member: &&Member| {
+            member.state == MemberState::Alive && !self.tracker.members.is_outdated(member.node)
+        };
         self.members.iter().filter(takes_copies).count()
     }
 
     /// The number of a pin's complete copies on these members.
     pub fn copies(&self, status: &PinStatus) -> usize {
-        status.replicas.iter().filter(|copy| copy.state == "pinned" && self.has(copy.node)).count()
+        status
+            .replicas
+            .iter()
+            .filter(|copy| copy.state == "pinned" && self.has(copy.node))
+            .count()
     }
 
     /// The groups that are complete on fewer of these members than their target, and than `enough`.
@@ -86,7 +109,11 @@ impl<'a> RollCall<'a> {
 
         let complete = self.tracker.progress.complete(boot_ms());
         let is_short = |subgroup: &Subgroup| {
-            let holders = complete.of(*subgroup).iter().filter(|node| self.has(**node)).count();
+            let holders = complete
+                .of(*subgroup)
+                .iter()
+                .filter(|node| self.has(**node))
+                .count();
             holders < subgroup.group.pool.copies(copies).target.min(enough)
         };
         Ok(groups.all().filter(is_short).collect())
@@ -99,11 +126,20 @@ impl<'a> RollCall<'a> {
             return stored;
         }
 
-        let blocks: Vec<Cid> = roots.iter().map(|root| self.tracker.telling_block(*root)).collect();
+        let blocks: Vec<Cid> = roots
+            .iter()
+            .map(|root| self.tracker.telling_block(*root))
+            .collect();
         for answer in self.ask(&blocks).await {
             match answer {
                 Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) => {
-                    stored.extend(roots.iter().zip(has).filter(|(_, has)| *has).map(|(root, _)| *root));
+                    stored.extend(
+                        roots
+                            .iter()
+                            .zip(has)
+                            .filter(|(_, has)| *has)
+                            .map(|(root, _)| *root),
+                    );
                 }
                 _ => stored.extend(roots.iter().copied()),
             }

@@ -24,7 +24,9 @@ const MAX_NAMED: usize = 5;
 /// Answers after a read barrier.
 pub async fn answer(tracker: &PinTracker, from: &Certificate, request: RolloutRequest) -> Response {
     let response = match request {
-        RolloutRequest::Settle { after } => RolloutResponse::Settle(settling(tracker, from, after).await?),
+        RolloutRequest::Settle { after } => {
+            RolloutResponse::Settle(settling(tracker, from, after).await?)
+        }
         RolloutRequest::Stop { members, destroy } => {
             RolloutResponse::Objections(objections(tracker, &members, destroy).await?)
         }
@@ -52,17 +54,30 @@ async fn settling(
         short.retain(|pin| present.copies(pin) < possible.min(pin.target as usize));
 
         // A pin without a copy is worth waiting for only while it is being fetched from a member.
-        let being_fetched = short.iter().filter(|pin| present.copies(pin) == 0 && !has_failed(pin, &present));
+        let being_fetched = short
+            .iter()
+            .filter(|pin| present.copies(pin) == 0 && !has_failed(pin, &present));
         let roots = being_fetched.map(|pin| pin.cid).collect();
         let stored = present.stored(roots).await;
 
         // A holder that is silent for a moment may have the last copy.
-        let may_return = |pin: &PinStatus| pin.replicas.iter().any(|copy| expected.contains(&copy.node));
-        let can_be_copied = |pin: &&PinStatus| present.copies(pin) > 0 || stored.contains(&pin.cid) || may_return(pin);
+        let may_return = |pin: &PinStatus| {
+            pin.replicas
+                .iter()
+                .any(|copy| expected.contains(&copy.node))
+        };
+        let can_be_copied = |pin: &&PinStatus| {
+            present.copies(pin) > 0 || stored.contains(&pin.cid) || may_return(pin)
+        };
 
         if let Some(awaited) = short.iter().find(can_be_copied) {
-            let last_whole = rows.iter().take_while(|(_, pin)| pin.cid != awaited.cid).last();
-            return Ok(Settling::Copies { after: last_whole.map(|(id, _)| *id).or(after) });
+            let last_whole = rows
+                .iter()
+                .take_while(|(_, pin)| pin.cid != awaited.cid)
+                .last();
+            return Ok(Settling::Copies {
+                after: last_whole.map(|(id, _)| *id).or(after),
+            });
         }
         if next.is_none() {
             return Ok(Settling::Done);
@@ -73,9 +88,14 @@ async fn settling(
 }
 
 /// The members that do not answer, and that are not lost for longer than `pins.repair_delay`.
-fn expected_back(tracker: &PinTracker, present: &RollCall<'_>) -> Result<Vec<NodeId>, ClusterError> {
+fn expected_back(
+    tracker: &PinTracker,
+    present: &RollCall<'_>,
+) -> Result<Vec<NodeId>, ClusterError> {
     let (_, mut members) = tracker.fitness_of_members(boot_ms()).map_err(storage)?;
-    members.retain(|node, fitness| !present.has(*node) && matches!(fitness, Fitness::Fit | Fitness::Away));
+    members.retain(|node, fitness| {
+        !present.has(*node) && matches!(fitness, Fitness::Fit | Fitness::Away)
+    });
     Ok(members.into_keys().collect())
 }
 
@@ -86,38 +106,56 @@ fn has_all_voters(tracker: &PinTracker, present: &RollCall<'_>, master: Option<N
 
     // Voters are added up to an odd number.
     let has_partner = present.masters() >= raft.voters.len() + 2;
-    let is_needed = raft.voters.len() < MAX_VOTERS && (raft.voters.len().is_multiple_of(2) || has_partner);
+    let is_needed =
+        raft.voters.len() < MAX_VOTERS && (raft.voters.len().is_multiple_of(2) || has_partner);
 
     raft.voters.iter().all(|(node, _)| present.has(*node)) && (votes || !is_needed)
 }
 
 /// Whether all present holders have tried to copy a pin, and failed.
 fn has_failed(pin: &PinStatus, present: &RollCall<'_>) -> bool {
-    let mut copies = pin.replicas.iter().filter(|copy| present.has(copy.node)).peekable();
+    let mut copies = pin
+        .replicas
+        .iter()
+        .filter(|copy| present.has(copy.node))
+        .peekable();
     copies.peek().is_some() && copies.all(|copy| copy.state == "failed")
 }
 
 /// The status of these records, without the results of tasks unless the cluster copies them.
-async fn copied_pins(tracker: &PinTracker, mut rows: Vec<Row>) -> Result<Vec<PinStatus>, ClusterError> {
+async fn copied_pins(
+    tracker: &PinTracker,
+    mut rows: Vec<Row>,
+) -> Result<Vec<PinStatus>, ClusterError> {
     let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
     rows.retain(|(_, pin)| pin.task.is_none() || copies_results);
-    Ok(of_copied(tracker, rows).await?.into_iter().map(|(_, status)| status).collect())
+    Ok(of_copied(tracker, rows)
+        .await?
+        .into_iter()
+        .map(|(_, status)| status)
+        .collect())
 }
 
 /// Refuses if a pin without any copy is being copied from this member, which is not one of its holders.
 pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result<(), ClusterError> {
-    let Some(member) = tracker.raft.state().member(node).map_err(storage)? else { return Ok(()) };
+    let Some(member) = tracker.raft.state().member(node).map_err(storage)? else {
+        return Ok(());
+    };
     let groups = short_groups(tracker, None)?;
     let mut after = None;
 
     loop {
         let (rows, next) = page(tracker, &groups, after)?;
         let mut uncopied = copied_pins(tracker, rows).await?;
-        uncopied.retain(|pin| pin.complete() == 0 && pin.replicas.iter().all(|copy| copy.node != node));
+        uncopied
+            .retain(|pin| pin.complete() == 0 && pin.replicas.iter().all(|copy| copy.node != node));
 
         if !uncopied.is_empty() {
             let roots = uncopied.iter().map(|pin| pin.cid).collect();
-            let stored = RollCall::among(tracker, vec![member.clone()]).await.stored(roots).await;
+            let stored = RollCall::among(tracker, vec![member.clone()])
+                .await
+                .stored(roots)
+                .await;
             if let Some(pin) = uncopied.iter().find(|pin| stored.contains(&pin.cid)) {
                 return Err(only_source(member.peer, pin_with(tracker, pin.cid)?, pin));
             }
@@ -138,18 +176,41 @@ fn only_source(member: PeerId, cid: Cid, pin: &PinStatus) -> ClusterError {
     );
 
     // The caller asks again while a new leader waits for the holders' reports.
-    let is_unreported = pin.replicas.iter().any(|copy| copy.state == "away" && copy.reason.is_some());
-    refused(if is_unreported { Kind::Offline } else { Kind::Conflict }, message)
+    let is_unreported = pin
+        .replicas
+        .iter()
+        .any(|copy| copy.state == "away" && copy.reason.is_some());
+    refused(
+        if is_unreported {
+            Kind::Offline
+        } else {
+            Kind::Conflict
+        },
+        message,
+    )
 }
 
-async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Result<Vec<String>, ClusterError> {
+async fn objections(
+    tracker: &PinTracker,
+    peers: &[PeerId],
+    destroy: bool,
+) -> Result<Vec<String>, ClusterError> {
     if let Some(unknown) = peers.iter().find(|peer| !tracker.link.is_member(peer)) {
-        return Err(refused(Kind::NotFound, format!("{unknown} is not a master or worker of this cluster")));
+        return Err(refused(
+            Kind::NotFound,
+            format!("{unknown} is not a master or worker of this cluster"),
+        ));
     }
 
     let mut staying = RollCall::take(tracker).await?;
     let stopping = staying.split_off(peers);
-    let mut stop = Stop { tracker, peers, staying, stopping, destroy };
+    let mut stop = Stop {
+        tracker,
+        peers,
+        staying,
+        stopping,
+        destroy,
+    };
 
     let mut objections = Vec::from_iter(stop.lost_majority());
 
@@ -159,8 +220,12 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
     }
     let endangered = stop.endangered_pins().await?;
     for pin in endangered.iter().take(MAX_NAMED) {
-        let mut objection =
-            format!("{} would have {} of {} copies", name_of(tracker, pin.cid)?, stop.staying.copies(pin), pin.target);
+        let mut objection = format!(
+            "{} would have {} of {} copies",
+            name_of(tracker, pin.cid)?,
+            stop.staying.copies(pin),
+            pin.target
+        );
         if pin.complete() == 0 {
             objection.push_str("; it has none now, and 'ipfs-kit cluster pin rm' gives it up");
         }
@@ -170,7 +235,10 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
         }
     }
     if endangered.len() > MAX_NAMED {
-        objections.push(format!("at least {} more would lack copies", endangered.len() - MAX_NAMED));
+        objections.push(format!(
+            "at least {} more would lack copies",
+            endangered.len() - MAX_NAMED
+        ));
     }
     Ok(objections)
 }
@@ -178,7 +246,11 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
 /// How users know a record: by its CID, or as a part of one of their pins.
 fn name_of(tracker: &PinTracker, root: Cid) -> Result<String, ClusterError> {
     let pin = pin_with(tracker, root)?;
-    Ok(if pin == root { root.to_string() } else { format!("a part of {pin}") })
+    Ok(if pin == root {
+        root.to_string()
+    } else {
+        format!("a part of {pin}")
+    })
 }
 
 /// The cluster as it would be without some members.
@@ -194,9 +266,17 @@ struct Stop<'a> {
 impl Stop<'_> {
     fn lost_majority(&self) -> Option<String> {
         let voters = self.tracker.raft.status().voters;
-        let staying = voters.iter().filter(|(node, _)| self.staying.has(*node)).count();
+        let staying = voters
+            .iter()
+            .filter(|(node, _)| self.staying.has(*node))
+            .count();
         let is_lost = staying * 2 <= voters.len();
-        is_lost.then(|| format!("{staying} of {} voting masters would run, which is not a majority", voters.len()))
+        is_lost.then(|| {
+            format!(
+                "{staying} of {} voting masters would run, which is not a majority",
+                voters.len()
+            )
+        })
     }
 
     /// The pins that need the members, up to the first page that has more than can be named.
@@ -212,12 +292,20 @@ impl Stop<'_> {
             short.retain(|pin| self.staying.copies(pin) < enough.min(pin.target as usize));
 
             // A restart takes nothing from a pin that no one can copy.
-            short.retain(|pin| self.destroy || pin.complete() > 0 || !has_failed(pin, &self.staying));
+            short.retain(|pin| {
+                self.destroy || pin.complete() > 0 || !has_failed(pin, &self.staying)
+            });
 
             // A member also has content without being its holder: an upload, or a copy from before a restore.
-            let roots = short.iter().filter(|pin| self.staying.copies(pin) == 0).map(|pin| pin.cid).collect();
+            let roots = short
+                .iter()
+                .filter(|pin| self.staying.copies(pin) == 0)
+                .map(|pin| pin.cid)
+                .collect();
             let stored = self.stopping.stored(roots).await;
-            short.retain(|pin| stored.contains(&pin.cid) || pin.replicas.iter().any(|copy| self.takes_away(copy)));
+            short.retain(|pin| {
+                stored.contains(&pin.cid) || pin.replicas.iter().any(|copy| self.takes_away(copy))
+            });
             endangered.extend(short);
 
             if next.is_none() || endangered.len() > MAX_NAMED {

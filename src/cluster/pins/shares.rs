@@ -32,7 +32,9 @@ pub async fn page(
     let state = tracker.raft.state();
     let applied = tracker.raft.applied();
     let mut placed = state.placement_of(group).map_err(storage)?;
-    let holder = from.node.filter(|_| level >= SPLIT_LEVEL && placed.len() > 1);
+    let holder = from
+        .node
+        .filter(|_| level >= SPLIT_LEVEL && placed.len() > 1);
 
     // Only a read from the start makes a member drop copies. It needs the newest placement.
     if holder.is_some() && since == 0 {
@@ -43,17 +45,26 @@ pub async fn page(
     }
 
     let mut ranges = Vec::new();
-    for placed in placed.iter().filter(|placed| holder.is_none_or(|node| placed.holders.contains(&node))) {
+    for placed in placed
+        .iter()
+        .filter(|placed| holder.is_none_or(|node| placed.holders.contains(&node)))
+    {
         let may_be_new = holder.is_some() && placed.revision > since;
         ranges.push((placed.subgroup, if may_be_new { 0 } else { since }));
     }
-    Ok(RpcResponse::Pins(PinsPage { applied, ..pins_in(tracker, &ranges, after)? }))
+    Ok(RpcResponse::Pins(PinsPage {
+        applied,
+        ..pins_in(tracker, &ranges, after)?
+    }))
 }
 
 /// Answers [`CopiesRequest::Needed`], on a leader that has applied every change.
 pub fn answer_needed(tracker: &PinTracker, pins: &[PinId]) -> Response {
     if pins.len() > PAGE {
-        return Err(refused(Kind::Invalid, format!("a call may ask about {PAGE} pins")));
+        return Err(refused(
+            Kind::Invalid,
+            format!("a call may ask about {PAGE} pins"),
+        ));
     }
     let state = tracker.raft.state();
     let (copies, _) = settings::placement(state).map_err(storage)?;
@@ -62,9 +73,20 @@ pub fn answer_needed(tracker: &PinTracker, pins: &[PinId]) -> Response {
 
     let mut needed = Vec::new();
     for id in pins {
-        let exists = state.pin(id).map_err(storage)?.is_some_and(|pin| pin.task.is_none() || results);
+        let exists = state
+            .pin(id)
+            .map_err(storage)?
+            .is_some_and(|pin| pin.task.is_none() || results);
         let counts = |node| is_present(tracker, node);
-        if exists && !tracker.progress.is_covered(&groups, groups.subgroup_of(id), copies, counts, boot_ms()) {
+        if exists
+            && !tracker.progress.is_covered(
+                &groups,
+                groups.subgroup_of(id),
+                copies,
+                counts,
+                boot_ms(),
+            )
+        {
             needed.push(*id);
         }
     }
@@ -75,7 +97,13 @@ pub fn answer_needed(tracker: &PinTracker, pins: &[PinId]) -> Response {
 pub(super) async fn needed(link: &Link, pins: &[PinId]) -> Result<BTreeSet<PinId>, ClusterError> {
     let mut needed = BTreeSet::new();
     for pins in pins.chunks(PAGE) {
-        match link.call_leader(RpcRequest::Copies(CopiesRequest::Needed(pins.to_vec())), REQUEST_TIMEOUT).await {
+        match link
+            .call_leader(
+                RpcRequest::Copies(CopiesRequest::Needed(pins.to_vec())),
+                REQUEST_TIMEOUT,
+            )
+            .await
+        {
             Ok(RpcResponse::Copies(CopiesResponse::Needed(pins))) => needed.extend(pins),
             Ok(_) => return Err(unexpected(link.peer)),
             // No group is split while a master runs an earlier release.

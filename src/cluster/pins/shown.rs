@@ -37,7 +37,8 @@ impl ShownLinks {
     /// The blocks above `cid`, from its parent on.
     pub fn ancestors(&self, cid: Cid) -> Vec<Cid> {
         let mut parents = self.parents();
-        let chain = std::iter::successors(Some(cid), |child| parents.get(child).map(|parent| **parent));
+        let chain =
+            std::iter::successors(Some(cid), |child| parents.get(child).map(|parent| **parent));
         chain.skip(1).take(MAX_ANCESTORS).collect()
     }
 

@@ -27,7 +27,9 @@ impl Sites {
     }
 
     pub fn by_node(rows: BTreeMap<String, Site>) -> BTreeMap<NodeId, Site> {
-        rows.into_iter().filter_map(|(key, site)| Some((Sites::node_of(&key)?, site))).collect()
+        rows.into_iter()
+            .filter_map(|(key, site)| Some((Sites::node_of(&key)?, site)))
+            .collect()
     }
 }
 
@@ -52,19 +54,42 @@ pub struct Topology {
 impl Topology {
     pub fn new(masters: Vec<NodeId>, sites: &BTreeMap<NodeId, Site>) -> Topology {
         let masters = BTreeSet::from_iter(masters);
-        let names = Vec::from_iter(sites.values().filter_map(|site| site.zone.as_ref()).collect::<BTreeSet<_>>());
-        let number = |site: &Site| names.binary_search(&site.zone.as_ref()?).ok().filter(|_| names.len() > 1);
-        let zones = sites.iter().filter_map(|(node, site)| Some((*node, number(site)?))).collect();
+        let names = Vec::from_iter(
+            sites
+                .values()
+                .filter_map(|site| site.zone.as_ref())
+                .collect::<BTreeSet<_>>(),
+        );
+        let number = |site: &Site| {
+            names
+                .binary_search(&site.zone.as_ref()?)
+                .ok()
+                .filter(|_| names.len() > 1)
+        };
+        let zones = sites
+            .iter()
+            .filter_map(|(node, site)| Some((*node, number(site)?)))
+            .collect();
         let mut weights = BTreeMap::new();
         // Masters and workers do not compete, and their default limits differ.
         for of_masters in [false, true] {
-            let known = sites.iter().filter(|(node, site)| masters.contains(node) == of_masters && site.capacity > 0);
+            let known = sites
+                .iter()
+                .filter(|(node, site)| masters.contains(node) == of_masters && site.capacity > 0);
             let mut known = Vec::from_iter(known.map(|(node, site)| (site.capacity, *node)));
             known.sort_unstable();
             let weight = |capacity: u64| capacity as f64 / known[known.len() / 2].0 as f64;
-            weights.extend(known.iter().map(|(capacity, node)| (*node, weight(*capacity))));
+            weights.extend(
+                known
+                    .iter()
+                    .map(|(capacity, node)| (*node, weight(*capacity))),
+            );
         }
-        Topology { masters, zones, weights }
+        Topology {
+            masters,
+            zones,
+            weights,
+        }
     }
 
     pub fn is_master(&self, node: &NodeId) -> bool {
@@ -85,7 +110,11 @@ impl Topology {
 
     /// The number of zones that these members are in.
     pub fn spread<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
-        nodes.into_iter().filter_map(|node| self.zones.get(node)).collect::<BTreeSet<_>>().len()
+        nodes
+            .into_iter()
+            .filter_map(|node| self.zones.get(node))
+            .collect::<BTreeSet<_>>()
+            .len()
     }
 
     /// The `count` candidates that a group prefers beside the holders `given`, the best first: one of each further zone,
@@ -99,7 +128,10 @@ impl Topology {
     ) -> Vec<NodeId> {
         let mut zones: BTreeMap<Option<&usize>, Vec<_>> = BTreeMap::new();
         for node in candidates {
-            zones.entry(self.zones.get(node)).or_default().push(((self.is_master(node), order(*node)), *node));
+            zones
+                .entry(self.zones.get(node))
+                .or_default()
+                .push(((self.is_master(node), order(*node)), *node));
         }
         let mut ranked = Vec::new();
         for (zone, mut members) in zones {
@@ -110,13 +142,23 @@ impl Topology {
             }
             members.sort_unstable();
             // A member without a zone may be in any, so it never counts as a further one.
-            let taken = given.iter().filter(|node| self.zones.get(node) == zone).count() + usize::from(zone.is_none());
+            let taken = given
+                .iter()
+                .filter(|node| self.zones.get(node) == zone)
+                .count()
+                + usize::from(zone.is_none());
             ranked.extend(
-                (taken..).zip(members).map(|(nth, ((master, score), node))| (nth > 0, master, nth, score, node)),
+                (taken..)
+                    .zip(members)
+                    .map(|(nth, ((master, score), node))| (nth > 0, master, nth, score, node)),
             );
         }
         ranked.sort_unstable();
-        ranked.into_iter().take(count).map(|(.., node)| node).collect()
+        ranked
+            .into_iter()
+            .take(count)
+            .map(|(.., node)| node)
+            .collect()
     }
 
     /// Weighted rendezvous hashing. With equal weights the order is that of the ranks.
@@ -146,9 +188,15 @@ mod tests {
 
     /// Members from 1 on, by zone and capacity; zone 0 is none.
     fn topology(masters: u64, sites: &[(u8, u64)]) -> (Topology, Vec<NodeId>) {
-        let site = |&(zone, capacity): &(u8, u64)| Site { zone: (zone > 0).then(|| zone.to_string()), capacity };
+        let site = |&(zone, capacity): &(u8, u64)| Site {
+            zone: (zone > 0).then(|| zone.to_string()),
+            capacity,
+        };
         let sites: BTreeMap<_, _> = (1..).map(NodeId).zip(sites.iter().map(site)).collect();
-        (Topology::new((1..=masters).map(NodeId).collect(), &sites), sites.into_keys().collect())
+        (
+            Topology::new((1..=masters).map(NodeId).collect(), &sites),
+            sites.into_keys().collect(),
+        )
     }
 
     #[test]
@@ -156,7 +204,10 @@ mod tests {
         let (topology, mut nodes) = topology(2, &[(0, 100); 9]);
         for group in 0..=255 {
             nodes.sort_by_key(|node| (node.0 <= 2, Reverse(rank(u64::from(group), *node))));
-            assert_eq!(topology.best(&topology.hashed(group), &[], &nodes, 9), nodes);
+            assert_eq!(
+                topology.best(&topology.hashed(group), &[], &nodes, 9),
+                nodes
+            );
         }
     }
 
@@ -164,9 +215,13 @@ mod tests {
     fn shares_follow_capacity() {
         let (topology, nodes) = topology(0, &[(0, 100), (0, 100), (0, 200), (0, 400)]);
         for (node, expected) in nodes.iter().zip([32, 32, 64, 128]) {
-            let held =
-                (0..=255).filter(|group| topology.best(&topology.hashed(*group), &[], &nodes, 1) == [*node]).count();
-            assert!(held.abs_diff(expected) <= 16, "{node:?} holds {held} groups");
+            let held = (0..=255)
+                .filter(|group| topology.best(&topology.hashed(*group), &[], &nodes, 1) == [*node])
+                .count();
+            assert!(
+                held.abs_diff(expected) <= 16,
+                "{node:?} holds {held} groups"
+            );
         }
     }
 

@@ -38,7 +38,9 @@ pub async fn answer(
         }
         (_, None) => return Ok(member.link.redirect()),
         // Members delete what is unpinned, so the state must have every acknowledged pin.
-        (_, Some(leader)) if leader.raft.read_barrier().await.is_err() => return Ok(member.link.redirect()),
+        (_, Some(leader)) if leader.raft.read_barrier().await.is_err() => {
+            return Ok(member.link.redirect());
+        }
         (SpaceRequest::Verdicts(roots), Some(leader)) => {
             SpaceResponse::Verdicts(leader.verdicts(from.peer, &roots).await?)
         }
@@ -49,7 +51,10 @@ pub async fn answer(
 impl PinTracker {
     async fn verdicts(&self, caller: PeerId, roots: &[Cid]) -> Result<Verdicts, ClusterError> {
         if roots.len() > MAX_ROOTS {
-            return Err(refused(Kind::Invalid, format!("a call may ask about {MAX_ROOTS} roots")));
+            return Err(refused(
+                Kind::Invalid,
+                format!("a call may ask about {MAX_ROOTS} roots"),
+            ));
         }
         let state = self.raft.state();
         let mut each = Vec::new();
@@ -58,14 +63,23 @@ impl PinTracker {
         }
 
         let mut uncopied = BTreeSet::new();
-        for id in self.progress.open_pins(boot_ms()).into_iter().take(MAX_ROOTS) {
+        for id in self
+            .progress
+            .open_pins(boot_ms())
+            .into_iter()
+            .take(MAX_ROOTS)
+        {
             if let Some(pin) = state.pin(&id).map_err(storage)?
                 && status_of(self, &id, &pin)?.complete() == 0
             {
                 uncopied.extend([pin.cid, self.telling_block(pin.cid)]);
             }
         }
-        Ok(Verdicts { log: state.log_id().map_err(storage)?, each, uncopied: uncopied.into_iter().collect() })
+        Ok(Verdicts {
+            log: state.log_id().map_err(storage)?,
+            each,
+            uncopied: uncopied.into_iter().collect(),
+        })
     }
 
     async fn verdict(&self, caller: PeerId, root: &Cid) -> Result<Verdict, ClusterError> {
@@ -78,30 +92,49 @@ impl PinTracker {
         {
             record = state.pin(&id).map_err(storage)?.map(|pin| (id, pin));
         }
-        let Some((id, pin)) = record else { return Ok(Verdict::Unpinned) };
+        let Some((id, pin)) = record else {
+            return Ok(Verdict::Unpinned);
+        };
 
         if pin.task.is_some() && !settings::copy_results(state).map_err(storage)? {
-            let is_held = pin.holders.iter().any(|worker| !self.members.is_silent(*worker));
-            return Ok(if is_held { Verdict::Copied } else { Verdict::Lacking });
+            let is_held = pin
+                .holders
+                .iter()
+                .any(|worker| !self.members.is_silent(*worker));
+            return Ok(if is_held {
+                Verdict::Copied
+            } else {
+                Verdict::Lacking
+            });
         }
 
         let mut status = status_of(self, &id, &pin)?;
         let is_whole = pin.task.is_some() || Box::pin(survey(self, &mut status)).await?.is_none();
-        let is_holder = is_whole && status.replicas.iter().any(|copy| copy.peer == caller && copy.state == "pinned");
-        Ok(if is_holder || status.complete() >= status.target.max(1) as usize {
-            Verdict::Copied
-        } else if status.replicas.is_empty() || status.replicas.iter().any(|copy| copy.state == "copying") {
-            Verdict::Copying
-        } else {
-            Verdict::Lacking
-        })
+        let is_holder = is_whole
+            && status
+                .replicas
+                .iter()
+                .any(|copy| copy.peer == caller && copy.state == "pinned");
+        Ok(
+            if is_holder || status.complete() >= status.target.max(1) as usize {
+                Verdict::Copied
+            } else if status.replicas.is_empty()
+                || status.replicas.iter().any(|copy| copy.state == "copying")
+            {
+                Verdict::Copying
+            } else {
+                Verdict::Lacking
+            },
+        )
     }
 
     /// The largest allowance of the requests that wait for a pin; `None` if anything else keeps it.
     pub(super) fn quota(&self, id: &PinId) -> Result<Option<u64>, StateError> {
         let state = self.raft.state();
         // The request may have failed by the measure of another holder.
-        let Some(pin) = state.pin(id)? else { return Ok(Some(0)) };
+        let Some(pin) = state.pin(id)? else {
+            return Ok(Some(0));
+        };
 
         let entries = state.catalog().keeping(&pin.cid, MAX_QUOTA_ENTRIES)?;
         if pin.task.is_some() || entries.len() == MAX_QUOTA_ENTRIES {
@@ -125,7 +158,11 @@ pub(super) async fn adopt_log(link: &Link, log: u64) -> Result<(), ClusterError>
         return Ok(());
     }
     let history = format!("{}/{log}", link.cluster);
-    link.repo.pins().adopt_history(Some(history), log != FIRST_LOG).await.map_err(storage)
+    link.repo
+        .pins()
+        .adopt_history(Some(history), log != FIRST_LOG)
+        .await
+        .map_err(storage)
 }
 
 /// Asks the leader about any number of roots.
@@ -137,14 +174,19 @@ pub async fn verdicts(link: &Link, roots: Vec<Cid>) -> Result<Verdicts, ClusterE
         let asked = &rest[..rest.len().min(MAX_ROOTS)];
         let request = RpcRequest::Space(SpaceRequest::Verdicts(asked.to_vec()));
         let page = match link.wait_for_leader(request, VERDICT_TIMEOUT).await? {
-            RpcResponse::Space(SpaceResponse::Verdicts(page)) if page.each.len() == asked.len() => page,
+            RpcResponse::Space(SpaceResponse::Verdicts(page)) if page.each.len() == asked.len() => {
+                page
+            }
             _ => return Err(unexpected(link.peer)),
         };
 
         adopt_log(link, page.log).await?;
         all.each.extend(page.each);
         if all.each.len() == roots.len() {
-            return Ok(Verdicts { each: all.each, ..page });
+            return Ok(Verdicts {
+                each: all.each,
+                ..page
+            });
         }
     }
 }
@@ -157,7 +199,9 @@ pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
     }
 
     let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
-    let verdicts = verdicts(link, uploads.iter().map(|upload| upload.root).collect()).await?.each;
+    let verdicts = verdicts(link, uploads.iter().map(|upload| upload.root).collect())
+        .await?
+        .each;
     let is_copying = verdicts.contains(&Verdict::Copying);
 
     let mut logged = Vec::new();
@@ -186,5 +230,9 @@ async fn collect(member: &Replicator) -> Result<Collected, ClusterError> {
     let removed_blocks = member.data.collect_garbage().await?;
 
     let used_bytes = blocks.stat().disk_bytes;
-    Ok(Collected { removed_blocks, freed_bytes: before.saturating_sub(used_bytes), used_bytes })
+    Ok(Collected {
+        removed_blocks,
+        freed_bytes: before.saturating_sub(used_bytes),
+        used_bytes,
+    })
 }

@@ -27,14 +27,22 @@ pub(in crate::cluster) fn end_of_move(
     cid: &Cid,
 ) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
     let mut old = tracker.raft.state().records_of(cid).map_err(storage)?;
-    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
+    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else {
+        return Ok(None);
+    };
     let status = status_of(tracker, &id, &newest)?;
     let groups = tracker.progress.groups();
-    let holders = old.iter().map(|(id, _)| groups.borrow().holders_of(id).len());
+    let holders = old
+        .iter()
+        .map(|(id, _)| groups.borrow().holders_of(id).len());
     // A cluster may have fewer members than the target. Former workers may have copies without being holders, and drop
     // them with the old pin, so the minimum holds in any case.
     let possible = holders.fold(status.replicas.len(), usize::max);
-    if status.complete() < possible.max(status.min as usize).clamp(1, status.target as usize) {
+    if status.complete()
+        < possible
+            .max(status.min as usize)
+            .clamp(1, status.target as usize)
+    {
         return Ok(Some(Vec::new()));
     }
     Ok(Some(old.into_iter().map(|(old, _)| (old, id)).collect()))
@@ -43,12 +51,18 @@ pub(in crate::cluster) fn end_of_move(
 /// Ends the moves whose copies are complete; returns whether it found any move.
 async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
     let state = tracker.raft.state().clone();
-    let search = move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
-    let cids = spawn_blocking(search).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    let search =
+        move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
+    let cids = spawn_blocking(search)
+        .await
+        .map_err(|_| ClusterError::Stopped)?
+        .map_err(storage)?;
     let mut found = false;
     for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 1)) {
-        let moves =
-            cids.iter().filter_map(|cid| end_of_move(tracker, cid).transpose()).collect::<Result<Vec<_>, _>>()?;
+        let moves = cids
+            .iter()
+            .filter_map(|cid| end_of_move(tracker, cid).transpose())
+            .collect::<Result<Vec<_>, _>>()?;
         found |= !moves.is_empty();
         let pins = moves.concat();
         let (none, command) = (pins.is_empty(), Command::Supersede { pins });
@@ -56,7 +70,9 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
         if none || tracker.raft.state().level().map_err(storage)? < command.level() {
             tokio::task::yield_now().await;
         } else if let Err(e) = tracker.raft.propose(vec![Request::once(command)]).await {
-            return Err(ClusterError::NoLeader { reason: e.to_string() });
+            return Err(ClusterError::NoLeader {
+                reason: e.to_string(),
+            });
         }
     }
     Ok(found)
@@ -66,7 +82,10 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
 pub async fn run(tracker: Arc<PinTracker>) {
     let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
     loop {
-        if groups.wait_for(|groups| !groups.pools().is_empty()).await.is_err()
+        if groups
+            .wait_for(|groups| !groups.pools().is_empty())
+            .await
+            .is_err()
             || leads.wait_for(|leads| *leads).await.is_err()
         {
             return;

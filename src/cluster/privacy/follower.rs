@@ -13,7 +13,10 @@ use crate::base::{PeerId, backoff::Backoff, cbor, frame, random, time};
 use crate::cluster::link::Link;
 use crate::net::{Class, NetError};
 
-const RETRY: Backoff = Backoff { base: Duration::from_millis(20), max: Duration::from_secs(1) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(20),
+    max: Duration::from_secs(1),
+};
 
 /// Runs until the membership ends.
 pub async fn run(feed: Arc<RosterFeed>) {
@@ -25,7 +28,11 @@ pub async fn run(feed: Arc<RosterFeed>) {
             for master in sources(&feed.link) {
                 follow(&feed, master).await;
             }
-            failures = if began.elapsed() > SILENCE { 1 } else { failures.saturating_add(1) };
+            failures = if began.elapsed() > SILENCE {
+                1
+            } else {
+                failures.saturating_add(1)
+            };
             tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
         };
 
@@ -38,22 +45,40 @@ pub async fn run(feed: Arc<RosterFeed>) {
 }
 
 fn sources(link: &Link) -> Vec<PeerId> {
-    let mut masters = if link.master.is_some() { Vec::from_iter(link.leader()) } else { link.candidates(None) };
+    let mut masters = if link.master.is_some() {
+        Vec::from_iter(link.leader())
+    } else {
+        link.candidates(None)
+    };
     masters.retain(|master| link.net.peers().is_connected(master));
     masters
 }
 
 /// Ends when the master refuses, or falls silent.
 async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
-    let opened = timeout(SILENCE, feed.link.net.streams().open(master, &[PROTOCOL], Class::Control)).await.ok()?;
+    let opened = timeout(
+        SILENCE,
+        feed.link
+            .net
+            .streams()
+            .open(master, &[PROTOCOL], Class::Control),
+    )
+    .await
+    .ok()?;
     if matches!(opened, Err(NetError::Unsupported { .. })) {
         feed.is_answered.send_replace(true);
     }
     let (_, mut stream) = opened.ok()?;
 
     let known = feed.roster().unwrap_or_default();
-    let opening = Opening { certificate: feed.link.certificate(), digest: known.digest };
-    timeout(SILENCE, frame::write(&mut stream, &opening)).await.ok()?.ok()?;
+    let opening = Opening {
+        certificate: feed.link.certificate(),
+        digest: known.digest,
+    };
+    timeout(SILENCE, frame::write(&mut stream, &opening))
+        .await
+        .ok()?
+        .ok()?;
 
     let (reader, writer) = stream.split();
     tokio::select! {
@@ -62,13 +87,27 @@ async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
     }
 }
 
-async fn receive_updates(feed: &RosterFeed, mut roster: Arc<Roster>, mut reader: impl AsyncRead + Unpin) -> Option<()> {
+async fn receive_updates(
+    feed: &RosterFeed,
+    mut roster: Arc<Roster>,
+    mut reader: impl AsyncRead + Unpin,
+) -> Option<()> {
     loop {
-        let delayed_for = if feed.link.master.is_some() { 0 } else { roster.members.len() as u32 };
+        let delayed_for = if feed.link.master.is_some() {
+            0
+        } else {
+            roster.members.len() as u32
+        };
         let silence = SILENCE + DELAY_PER_MEMBER * delayed_for;
-        let length = timeout(silence, frame::read_length(&mut reader, MAX_FRAME_BYTES)).await.ok()?.ok()??;
+        let length = timeout(silence, frame::read_length(&mut reader, MAX_FRAME_BYTES))
+            .await
+            .ok()?
+            .ok()??;
         let limit = SILENCE + frame::transfer_time(length);
-        let body = timeout(limit, frame::read_body(&mut reader, length)).await.ok()?.ok()?;
+        let body = timeout(limit, frame::read_body(&mut reader, length))
+            .await
+            .ok()?
+            .ok()?;
 
         if let Some(changed) = roster.updated(cbor::from_slice(&body, MAX_FRAME_BYTES).ok()?) {
             roster = Arc::new(changed);

@@ -12,7 +12,9 @@ use crate::base::{PeerId, time};
 use crate::cluster::membership::leechers;
 use crate::cluster::raft::{Raft, State};
 use crate::cluster::settings::privacy::{self, Policy};
-use crate::cluster::state::{Event, StateError, admission::RemovedLeechers, rows::Table, settings::Settings};
+use crate::cluster::state::{
+    Event, StateError, admission::RemovedLeechers, rows::Table, settings::Settings,
+};
 
 /// The pause after a change, for each member and at most: in a large cluster, many changes share one update.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
@@ -44,7 +46,10 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
         leechers.mark_unchanged();
         let outdated = shut_out(feed);
         let roster = match read(feed, raft.state(), &outdated) {
-            Ok(roster) => feed.roster().filter(|before| **before == roster).unwrap_or_else(|| Arc::new(roster)),
+            Ok(roster) => feed
+                .roster()
+                .filter(|before| **before == roster)
+                .unwrap_or_else(|| Arc::new(roster)),
             Err(error) => {
                 tracing::error!(%error, "the cluster's members cannot be read");
                 tokio::time::sleep(HEARTBEAT).await;
@@ -52,7 +57,8 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
             }
         };
         feed.adopt(roster.clone());
-        let earliest = time::timer_now() + MAX_PAUSE.min(PAUSE_PER_MEMBER * roster.members.len() as u32);
+        let earliest =
+            time::timer_now() + MAX_PAUSE.min(PAUSE_PER_MEMBER * roster.members.len() as u32);
 
         let confirming = async {
             while shut_out(feed) == outdated {
@@ -73,11 +79,19 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
 
 /// The peers that would pass a private cluster's content on.
 fn shut_out(feed: &RosterFeed) -> Vec<PeerId> {
-    if feed.link.net.filter().is_private() { feed.link.outdated_peers() } else { Vec::new() }
+    if feed.link.net.filter().is_private() {
+        feed.link.outdated_peers()
+    } else {
+        Vec::new()
+    }
 }
 
 fn read(feed: &RosterFeed, state: &State, outdated: &[PeerId]) -> Result<Roster, StateError> {
-    let mut members: Members = state.members()?.into_iter().map(|member| (member.peer, None)).collect();
+    let mut members: Members = state
+        .members()?
+        .into_iter()
+        .map(|member| (member.peer, None))
+        .collect();
 
     for (peer, expires_ms) in feed.seen_leechers() {
         if !state.is_member(&peer) && leechers::removed_at(state, &peer)?.is_none() {
@@ -95,7 +109,10 @@ fn read(feed: &RosterFeed, state: &State, outdated: &[PeerId]) -> Result<Roster,
 async fn changed(events: &mut Receiver<(u64, Event)>) {
     loop {
         match events.recv().await {
-            Ok((_, Event::MemberChanged { .. } | Event::MemberRemoved { .. } | Event::Reloaded)) => return,
+            Ok((
+                _,
+                Event::MemberChanged { .. } | Event::MemberRemoved { .. } | Event::Reloaded,
+            )) => return,
             Ok((_, Event::SettingChanged { key, .. }))
                 if key == Settings::NAME || key.starts_with(RemovedLeechers::NAME) =>
             {

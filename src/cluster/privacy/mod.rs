@@ -57,33 +57,60 @@ impl RosterFeed {
         filter.set_peers(link.masters().iter().map(|master| master.peer).collect());
 
         // A master that was restored into a new repo has the setting, but no mark yet.
-        if let Some(Ok(policy)) = link.master.as_ref().map(|master| Policy::read(master.raft.state())) {
+        if let Some(Ok(policy)) = link
+            .master
+            .as_ref()
+            .map(|master| Policy::read(master.raft.state()))
+        {
             filter.set_privacy(filter.privacy().max(policy.applied_to(Privacy::Open)));
         }
-        RosterFeed { link, latest: Default::default(), is_answered: Default::default() }
+        RosterFeed {
+            link,
+            latest: Default::default(),
+            is_answered: Default::default(),
+        }
     }
 
     fn roster(&self) -> Option<Arc<Roster>> {
-        self.latest.borrow().as_ref().map(|latest| latest.roster.clone())
+        self.latest
+            .borrow()
+            .as_ref()
+            .map(|latest| latest.roster.clone())
     }
 
     /// Puts a roster in force, and passes it on to those that follow this member.
     fn adopt(&self, roster: Arc<Roster>) {
         let Link { net, repo, .. } = &*self.link;
         let before = self.roster();
-        let is_new = before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &roster));
+        let is_new = before
+            .as_ref()
+            .is_none_or(|before| !Arc::ptr_eq(before, &roster));
 
         self.link.while_member(|| {
             let privacy = roster.policy.applied_to(net.filter().privacy());
             if is_new {
                 // The members of a cluster that is not private would pass this node's content on.
-                let is_private_alone = privacy == Privacy::Private && roster.policy.private.is_none();
-                net.filter().set_peers(roster.members.keys().copied().filter(|_| !is_private_alone).collect());
+                let is_private_alone =
+                    privacy == Privacy::Private && roster.policy.private.is_none();
+                net.filter().set_peers(
+                    roster
+                        .members
+                        .keys()
+                        .copied()
+                        .filter(|_| !is_private_alone)
+                        .collect(),
+                );
 
                 // A leecher that has become a worker must not stay listed when that worker is removed.
-                let has_new_role =
-                    |peer: &PeerId| before.as_ref().is_none_or(|before| before.members.get(peer) != Some(&None));
-                let nodes = roster.members.iter().filter(|(peer, end)| end.is_none() && has_new_role(peer));
+                let has_new_role = |peer: &PeerId| {
+                    before
+                        .as_ref()
+                        .is_none_or(|before| before.members.get(peer) != Some(&None))
+                };
+                let nodes = roster
+                    .members
+                    .iter()
+                    .filter(|(peer, end)| end.is_none() && has_new_role(peer));
                 nodes.for_each(|(peer, _)| self.link.leechers.forget(peer));
             }
 
@@ -94,8 +121,14 @@ impl RosterFeed {
             let _ = privacy_marks::apply(net, repo.dir(), privacy);
         });
 
-        let step = before.filter(|_| self.link.master.is_some()).map(|before| roster.step_from(&before));
-        self.latest.send_replace(Some(Confirmed { roster, step, at_ms: boot_ms() }));
+        let step = before
+            .filter(|_| self.link.master.is_some())
+            .map(|before| roster.step_from(&before));
+        self.latest.send_replace(Some(Confirmed {
+            roster,
+            step,
+            at_ms: boot_ms(),
+        }));
         self.is_answered.send_replace(true);
     }
 
@@ -107,7 +140,9 @@ impl RosterFeed {
 
     fn seen_leechers(&self) -> Vec<(PeerId, u64)> {
         let link = &self.link;
-        link.leechers.current(link.clock.now_ms(), |peer| link.net.peers().is_connected(peer))
+        link.leechers.current(link.clock.now_ms(), |peer| {
+            link.net.peers().is_connected(peer)
+        })
     }
 
     /// The connected members whose release serves every peer.
@@ -149,7 +184,10 @@ impl RosterFeed {
                     .into(),
             );
         }
-        if self.roster().is_some_and(|roster| roster.policy.private.is_none()) {
+        if self
+            .roster()
+            .is_some_and(|roster| roster.policy.private.is_none())
+        {
             warnings.push(format!(
                 "this node is private but its cluster is not, so it exchanges no content with the members; decide with \
                  'ipfs-kit cluster config propose {PRIVATE} true' or 'false'"

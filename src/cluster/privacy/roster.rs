@@ -47,23 +47,45 @@ pub struct Step {
 
 impl Roster {
     pub fn step_from(&self, before: &Roster) -> Step {
-        Step { from_digest: before.digest, update: Arc::new(self.since(Some(before))) }
+        Step {
+            from_digest: before.digest,
+            update: Arc::new(self.since(Some(before))),
+        }
     }
 
     pub fn new(policy: Policy, members: Members) -> Self {
-        Roster { digest: Sha256::digest(cbor::to_vec(&members)).into(), policy, members }
+        Roster {
+            digest: Sha256::digest(cbor::to_vec(&members)).into(),
+            policy,
+            members,
+        }
     }
 
     /// The update for a member that has `known`.
     pub fn since(&self, known: Option<&Roster>) -> Update {
-        let unchanged = Update { policy: self.policy, ..Update::default() };
-        let Some(known) = known else { return Update { is_whole: true, added: self.members.clone(), ..unchanged } };
+        let unchanged = Update {
+            policy: self.policy,
+            ..Update::default()
+        };
+        let Some(known) = known else {
+            return Update {
+                is_whole: true,
+                added: self.members.clone(),
+                ..unchanged
+            };
+        };
         if known.digest == self.digest {
             return unchanged;
         }
 
-        let added = self.members.iter().filter(|(peer, end)| known.members.get(peer) != Some(end));
-        let removed = known.members.keys().filter(|peer| !self.members.contains_key(peer));
+        let added = self
+            .members
+            .iter()
+            .filter(|(peer, end)| known.members.get(peer) != Some(end));
+        let removed = known
+            .members
+            .keys()
+            .filter(|peer| !self.members.contains_key(peer));
         Update {
             added: added.map(|(peer, end)| (*peer, *end)).collect(),
             removed: removed.copied().collect(),
@@ -72,12 +94,24 @@ impl Roster {
     }
 
     /// The roster after an update; `None` after a heartbeat.
-    pub fn updated(&self, Update { policy, is_whole, added, removed }: Update) -> Option<Roster> {
+    pub fn updated(
+        &self,
+        Update {
+            policy,
+            is_whole,
+            added,
+            removed,
+        }: Update,
+    ) -> Option<Roster> {
         if policy == self.policy && !is_whole && added.is_empty() && removed.is_empty() {
             return None;
         }
 
-        let mut members = if is_whole { Members::new() } else { self.members.clone() };
+        let mut members = if is_whole {
+            Members::new()
+        } else {
+            self.members.clone()
+        };
         members.extend(added);
         for peer in &removed {
             members.remove(peer);
@@ -93,9 +127,18 @@ mod tests {
     #[test]
     fn updates_lead_to_the_senders_roster() {
         let [kept, renewed, removed, added] = [(); 4].map(|()| PeerId::random());
-        let old = Roster::new(Policy::default(), [(kept, None), (renewed, Some(1)), (removed, None)].into());
-        let policy = Policy { private: Some(true), private_topics: None };
-        let new = Roster::new(policy, [(kept, None), (renewed, Some(2)), (added, None)].into());
+        let old = Roster::new(
+            Policy::default(),
+            [(kept, None), (renewed, Some(1)), (removed, None)].into(),
+        );
+        let policy = Policy {
+            private: Some(true),
+            private_topics: None,
+        };
+        let new = Roster::new(
+            policy,
+            [(kept, None), (renewed, Some(2)), (added, None)].into(),
+        );
 
         assert_eq!(new.since(Some(&old)).added.len(), 2);
         assert_eq!(old.updated(new.since(Some(&old))).as_ref(), Some(&new));

@@ -24,14 +24,22 @@ struct Identity {
 }
 
 /// Checks that the log in `dir` belongs to `node` and the repo `storage_id`; writes the file for an empty log.
-pub(crate) fn bind(dir: &Path, node: NodeId, storage_id: [u8; 16], empty: bool) -> Result<(), ClusterError> {
+pub(crate) fn bind(
+    dir: &Path,
+    node: NodeId,
+    storage_id: [u8; 16],
+    empty: bool,
+) -> Result<(), ClusterError> {
     let refuse = |reason: String| ClusterError::Identity { node, reason };
     match fs::read(dir.join(FILE)) {
         Ok(bytes) => {
             let known: Identity = cbor::from_slice(&bytes, MAX_BYTES)
                 .map_err(|e| refuse(format!("its identity file is damaged ({e})")))?;
             if known.version != 1 {
-                return Err(refuse(format!("its identity file has version {}; use a newer ipfs-kit", known.version)));
+                return Err(refuse(format!(
+                    "its identity file has version {}; use a newer ipfs-kit",
+                    known.version
+                )));
             }
             if known.node != node {
                 return Err(refuse(format!("its log belongs to member {}", known.node)));
@@ -41,14 +49,25 @@ pub(crate) fn bind(dir: &Path, node: NodeId, storage_id: [u8; 16], empty: bool) 
             }
             Ok(())
         }
-        Err(e) if e.kind() == io::ErrorKind::NotFound && empty => {
-            write(dir, &Identity { version: 1, node, storage_id })
-                .map_err(|e| ClusterError::Storage { kind: Kind::Bug, message: format!("writing {FILE}: {e}") })
-        }
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            Err(refuse("its log has lost its identity file and may be another member's".into()))
-        }
-        Err(e) => Err(ClusterError::Storage { kind: Kind::Bug, message: format!("reading {FILE}: {e}") }),
+        Err(e) if e.kind() == io::ErrorKind::NotFound && empty => write(
+            dir,
+            &Identity {
+                version: 1,
+                node,
+                storage_id,
+            },
+        )
+        .map_err(|e| ClusterError::Storage {
+            kind: Kind::Bug,
+            message: format!("writing {FILE}: {e}"),
+        }),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Err(refuse(
+            "its log has lost its identity file and may be another member's".into(),
+        )),
+        Err(e) => Err(ClusterError::Storage {
+            kind: Kind::Bug,
+            message: format!("reading {FILE}: {e}"),
+        }),
     }
 }
 

@@ -51,7 +51,11 @@ pub enum StreamKind {
 /// Opens and accepts streams between masters.
 pub trait Link: Send + Sync + 'static {
     /// Opens a stream to a master; the error is a message for the log.
-    fn open(&self, to: MasterInfo, kind: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>>;
+    fn open(
+        &self,
+        to: MasterInfo,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<BoxDuplex, String>>;
     /// Accepts streams from other masters; they are refused while the queue is full.
     fn accept(&self, kind: StreamKind) -> mpsc::Receiver<InboundStream>;
 
@@ -63,7 +67,10 @@ pub trait Link: Send + Sync + 'static {
 
     /// Opens a stream for a snapshot with the newest protocol that both masters support; true when that is
     /// [`RESUMABLE_SNAPSHOT_PROTOCOL`]. The default supports the older one only.
-    fn open_snapshot(&self, to: MasterInfo) -> BoxFuture<'static, Result<(BoxDuplex, bool), String>> {
+    fn open_snapshot(
+        &self,
+        to: MasterInfo,
+    ) -> BoxFuture<'static, Result<(BoxDuplex, bool), String>> {
         let opening = self.open(to, StreamKind::Snapshot);
         Box::pin(async move { Ok((opening.await?, false)) })
     }
@@ -85,7 +92,11 @@ pub struct NetLink {
 impl NetLink {
     /// Creates a link over these handles; its background tasks stop with `tasks`.
     pub fn new(streams: Streams, peers: Peers, tasks: &Tasks) -> Self {
-        NetLink { streams, peers, tasks: tasks.clone() }
+        NetLink {
+            streams,
+            peers,
+            tasks: tasks.clone(),
+        }
     }
 }
 
@@ -100,7 +111,11 @@ impl NetLink {
         Box::pin(async move {
             // The addresses in the membership are newer than those in the address book.
             this.peers.add_address(to.peer, to.addrs);
-            let (protocol, stream) = this.streams.open(to.peer, protocols, class).await.map_err(|e| e.to_string())?;
+            let (protocol, stream) = this
+                .streams
+                .open(to.peer, protocols, class)
+                .await
+                .map_err(|e| e.to_string())?;
             Ok((protocol, Box::new(stream) as BoxDuplex))
         })
     }
@@ -110,7 +125,10 @@ impl NetLink {
         let (to, out) = mpsc::channel(1);
         self.tasks.spawn("raft inbound", async move {
             while let Some(stream) = inbound.recv().await {
-                let link = InboundStream { peer: stream.peer, stream: Box::new(stream.stream) };
+                let link = InboundStream {
+                    peer: stream.peer,
+                    stream: Box::new(stream.stream),
+                };
                 if to.send(link).await.is_err() {
                     return;
                 }
@@ -121,7 +139,11 @@ impl NetLink {
 }
 
 impl Link for NetLink {
-    fn open(&self, to: MasterInfo, kind: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>> {
+    fn open(
+        &self,
+        to: MasterInfo,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<BoxDuplex, String>> {
         let opening = match kind {
             StreamKind::Raft => self.open_any(to, &[RAFT_PROTOCOL], Class::Control),
             StreamKind::Snapshot => self.open_any(to, &[SNAPSHOT_PROTOCOL], Class::Bulk),
@@ -144,8 +166,15 @@ impl Link for NetLink {
         })
     }
 
-    fn open_snapshot(&self, to: MasterInfo) -> BoxFuture<'static, Result<(BoxDuplex, bool), String>> {
-        let opening = self.open_any(to, &[RESUMABLE_SNAPSHOT_PROTOCOL, SNAPSHOT_PROTOCOL], Class::Bulk);
+    fn open_snapshot(
+        &self,
+        to: MasterInfo,
+    ) -> BoxFuture<'static, Result<(BoxDuplex, bool), String>> {
+        let opening = self.open_any(
+            to,
+            &[RESUMABLE_SNAPSHOT_PROTOCOL, SNAPSHOT_PROTOCOL],
+            Class::Bulk,
+        );
         Box::pin(async move {
             let (protocol, stream) = opening.await?;
             Ok((stream, protocol == RESUMABLE_SNAPSHOT_PROTOCOL))

@@ -56,11 +56,23 @@ struct Metadata {
 impl LogStore {
     /// Opens the log from what the write-ahead log has recovered.
     pub async fn open(wal: Wal, recovered: Recovered) -> io::Result<Self> {
-        let read = |bytes: &Option<Vec<u8>>| bytes.as_deref().map(decode_small::<LogIdOf>).transpose();
-        let vote = recovered.vote.as_deref().map(decode_small::<VoteOf>).transpose()?;
+        let read =
+            |bytes: &Option<Vec<u8>>| bytes.as_deref().map(decode_small::<LogIdOf>).transpose();
+        let vote = recovered
+            .vote
+            .as_deref()
+            .map(decode_small::<VoteOf>)
+            .transpose()?;
         let committed = read(&recovered.committed)?;
-        let purged = recovered.purged.as_ref().map(|(_, meta)| decode_small::<LogIdOf>(meta)).transpose()?;
-        let synced = Synced { next: recovered.last.map_or(0, |last| last + 1), failed: None };
+        let purged = recovered
+            .purged
+            .as_ref()
+            .map(|(_, meta)| decode_small::<LogIdOf>(meta))
+            .transpose()?;
+        let synced = Synced {
+            next: recovered.last.map_or(0, |last| last + 1),
+            failed: None,
+        };
         let store = LogStore {
             wal: Arc::new(wal),
             meta: Arc::default(),
@@ -68,18 +80,30 @@ impl LogStore {
             appended: watch::Sender::default(),
         };
         let last = match recovered.last {
-            Some(last) => store.read(last, last + 1, 1).await?.pop().map(|entry| entry.log_id),
+            Some(last) => store
+                .read(last, last + 1, 1)
+                .await?
+                .pop()
+                .map(|entry| entry.log_id),
             None => None,
         };
         let last = last.max(purged);
         // Earlier builds could save the committed id before its entry.
         let committed = committed.min(last);
-        *store.meta() = Metadata { vote, committed, purged, last, first: recovered.first };
+        *store.meta() = Metadata {
+            vote,
+            committed,
+            purged,
+            last,
+            first: recovered.first,
+        };
         Ok(store)
     }
 
     fn meta(&self) -> MutexGuard<'_, Metadata> {
-        self.meta.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.meta
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// The id of the last entry, or of the last purged one.
@@ -109,13 +133,17 @@ impl LogStore {
             return Ok(Vec::new());
         }
         let rows = self.wal.read(from, to, max_bytes).await?;
-        rows.into_iter().map(|(_, bytes)| Ok(decode_entry(bytes)?)).collect()
+        rows.into_iter()
+            .map(|(_, bytes)| Ok(decode_entry(bytes)?))
+            .collect()
     }
 
     /// Waits until all entries before `next` are durable.
     async fn synced(&self, next: u64) -> io::Result<()> {
         let mut synced = self.synced.subscribe();
-        let reached = synced.wait_for(|synced| synced.failed.is_some() || synced.next >= next).await;
+        let reached = synced
+            .wait_for(|synced| synced.failed.is_some() || synced.next >= next)
+            .await;
         match reached.map(|synced| synced.failed.clone()) {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(io::Error::other(why.to_string())),
@@ -159,7 +187,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     /// Reads entries to apply, after they are durable: the state must not be ahead of the log after a power cut.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<EntryOf>> + OptionalSend
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<EntryOf>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -169,7 +200,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
             let part = log.read(from, to, READ_BYTES).await?;
             let next = part.last().map(|last| last.log_id.index + 1);
             log.synced(next.unwrap_or_default()).await?;
-            Ok::<_, io::Error>(next.map(|next| (stream::iter(part.into_iter().map(Ok)), (log, next))))
+            Ok::<_, io::Error>(
+                next.map(|next| (stream::iter(part.into_iter().map(Ok)), (log, next))),
+            )
         });
         Box::pin(futures::TryStreamExt::try_flatten(pages))
     }
@@ -188,7 +221,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let meta = self.meta();
-        Ok(LogState { last_purged_log_id: meta.purged, last_log_id: meta.last })
+        Ok(LogState {
+            last_purged_log_id: meta.purged,
+            last_log_id: meta.last,
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
@@ -251,20 +287,29 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogIdOf>) -> io::Result<()> {
         self.wal.truncate_after(last.map(|id| id.index)).await?;
         // Earlier appends have completed.
-        self.synced.send_modify(|synced| synced.next = synced.next.min(last.map_or(0, |id| id.index + 1)));
+        self.synced
+            .send_modify(|synced| synced.next = synced.next.min(last.map_or(0, |id| id.index + 1)));
         let mut meta = self.meta();
         // Truncating after the end is a no-op.
         meta.last = last.min(meta.last).max(meta.purged);
-        meta.first = meta.first.filter(|first| last.is_some_and(|last| last.index >= *first));
+        meta.first = meta
+            .first
+            .filter(|first| last.is_some_and(|last| last.index >= *first));
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogIdOf) -> io::Result<()> {
-        self.wal.purge_upto(upto.index, stored::encode(&upto)).await?;
+        self.wal
+            .purge_upto(upto.index, stored::encode(&upto))
+            .await?;
         let mut meta = self.meta();
         meta.purged = meta.purged.max(Some(upto));
         let behind = meta.last.is_some_and(|last| last.index > upto.index);
-        meta.first = if behind { meta.first.map(|first| first.max(upto.index + 1)) } else { None };
+        meta.first = if behind {
+            meta.first.map(|first| first.max(upto.index + 1))
+        } else {
+            None
+        };
         meta.last = meta.last.max(Some(upto));
         Ok(())
     }

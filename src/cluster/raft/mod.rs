@@ -49,7 +49,9 @@ use state_machine::StateMachine;
 use types::{MasterNode, TypeConfig};
 
 #[cfg(any(fuzzing, test))]
-pub(crate) use {identity::fuzz as fuzz_identity, snapshot::fuzz as fuzz_snapshot, types::fuzz as fuzz_record};
+pub(crate) use {
+    identity::fuzz as fuzz_identity, snapshot::fuzz as fuzz_snapshot, types::fuzz as fuzz_record,
+};
 mod snapshot;
 mod snapshot_messages;
 mod start;
@@ -118,7 +120,11 @@ impl Raft {
     }
 
     /// [`Raft::start`] with the clock that gives log entries their time.
-    pub(super) async fn start_by(clock: Clock, options: RaftOptions, tasks: &Tasks) -> Result<Raft, ClusterError> {
+    pub(super) async fn start_by(
+        clock: Clock,
+        options: RaftOptions,
+        tasks: &Tasks,
+    ) -> Result<Raft, ClusterError> {
         start::start(clock, options, tasks).await
     }
 
@@ -127,7 +133,9 @@ impl Raft {
         let members = BTreeMap::from([(self.inner.node.0, MasterNode::from(me))]);
         match self.inner.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(e) => Err(ClusterError::Raft { reason: e.to_string() }),
+            Err(e) => Err(ClusterError::Raft {
+                reason: e.to_string(),
+            }),
         }
     }
 
@@ -147,9 +155,16 @@ impl Raft {
 
     /// Linearizable read: returns when all entries committed before the call are applied here. On the leader only.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
-        match timeout(READ_LIMIT, self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await {
+        match timeout(
+            READ_LIMIT,
+            self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex),
+        )
+        .await
+        {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f)))) => Err(proposer::not_leader(&f)),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(f)))) => {
+                Err(proposer::not_leader(&f))
+            }
             Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ProposeError::Timeout),
             Ok(Err(RaftError::Fatal(e))) => Err(ProposeError::Stopped(status::reason(&e))),
         }
@@ -211,20 +226,30 @@ impl Raft {
     /// The masters in the Raft membership, with their replication state on the leader.
     pub(crate) fn group(&self) -> RaftGroup {
         let lately = Duration::from_millis(2 * self.inner.timing.election_max_ms);
-        status::group(self.inner.node, &self.inner.raft.metrics().borrow_watched(), lately)
+        status::group(
+            self.inner.node,
+            &self.inner.raft.metrics().borrow_watched(),
+            lately,
+        )
     }
 
     /// Replaces the voters by joint consensus, if the membership is still that of `group`. Removed voters become
     /// learners.
-    pub(crate) async fn set_voters(&self, group: &RaftGroup, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
+    pub(crate) async fn set_voters(
+        &self,
+        group: &RaftGroup,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), ProposeError> {
         let voters = voters.into_iter().map(types::raw).collect();
-        self.change_from(group, ChangeMembers::ReplaceAllVoters(voters)).await
+        self.change_from(group, ChangeMembers::ReplaceAllVoters(voters))
+            .await
     }
 
     /// Completes an interrupted change of voters: leaves joint consensus for the new configuration.
     pub(crate) async fn complete_change(&self, group: &RaftGroup) -> Result<(), ProposeError> {
         // openraft leaves the joint configuration with any change; this one changes nothing else.
-        self.change_from(group, ChangeMembers::AddVoterIds(BTreeSet::new())).await
+        self.change_from(group, ChangeMembers::AddVoterIds(BTreeSet::new()))
+            .await
     }
 
     /// Makes learners voters, by joint consensus.
@@ -249,24 +274,47 @@ impl Raft {
     /// Replaces a master's addresses.
     pub async fn set_addrs(&self, node: NodeId, addrs: Vec<Multiaddr>) -> Result<(), ProposeError> {
         let status = self.status();
-        let known = status.voters.iter().chain(&status.learners).find(|(n, _)| *n == node);
+        let known = status
+            .voters
+            .iter()
+            .chain(&status.learners)
+            .find(|(n, _)| *n == node);
         let Some((_, info)) = known else {
-            return Err(ProposeError::Membership(format!("node {node} is not in the group of masters")));
+            return Err(ProposeError::Membership(format!(
+                "node {node} is not in the group of masters"
+            )));
         };
         if info.addrs == addrs {
             return Ok(());
         }
         // The peer id stays: a node id is never given to another peer.
-        let changed = MasterNode { peer: Some(info.peer), addrs };
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(node.0, changed)])), true).await
+        let changed = MasterNode {
+            peer: Some(info.peer),
+            addrs,
+        };
+        self.change(
+            ChangeMembers::SetNodes(BTreeMap::from([(node.0, changed)])),
+            true,
+        )
+        .await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, MasterNode>, retain: bool) -> Result<(), ProposeError> {
+    async fn change(
+        &self,
+        change: ChangeMembers<u64, MasterNode>,
+        retain: bool,
+    ) -> Result<(), ProposeError> {
         self.change_if(change, retain, None).await
     }
 
-    async fn change_from(&self, group: &RaftGroup, change: ChangeMembers<u64, MasterNode>) -> Result<(), ProposeError> {
-        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: group.entry };
+    async fn change_from(
+        &self,
+        group: &RaftGroup,
+        change: ChangeMembers<u64, MasterNode>,
+    ) -> Result<(), ProposeError> {
+        let unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: group.entry,
+        };
         self.change_if(change, true, Some(unchanged)).await
     }
 
@@ -276,10 +324,21 @@ impl Raft {
         retain: bool,
         condition: Option<Precondition<TypeConfig>>,
     ) -> Result<(), ProposeError> {
-        match timeout(CHANGE_LIMIT, self.inner.raft.change_membership_if(change, retain, condition)).await {
+        match timeout(
+            CHANGE_LIMIT,
+            self.inner
+                .raft
+                .change_membership_if(change, retain, condition),
+        )
+        .await
+        {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(f)))) => Err(proposer::not_leader(&f)),
-            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) | Err(_) => Err(ProposeError::Timeout),
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(f)))) => {
+                Err(proposer::not_leader(&f))
+            }
+            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) | Err(_) => {
+                Err(ProposeError::Timeout)
+            }
             Ok(Err(RaftError::APIError(e))) => Err(ProposeError::Membership(e.to_string())),
             Ok(Err(RaftError::Fatal(e))) => Err(ProposeError::Stopped(status::reason(&e))),
         }
@@ -289,13 +348,17 @@ impl Raft {
     /// the former ones.
     pub(crate) async fn settled(&self) -> Result<(), ProposeError> {
         let wait = self.inner.raft.wait(Some(CHANGE_LIMIT));
-        let settled = wait.metrics(|m| status::settled(m) || !m.state.is_leader(), "no change of the voters");
+        let settled = wait.metrics(
+            |m| status::settled(m) || !m.state.is_leader(),
+            "no change of the voters",
+        );
         settled.await.map(drop).map_err(|_| ProposeError::Timeout)
     }
 
     /// Builds a snapshot now and purges the log up to it; returns when that is done.
     pub async fn snapshot_now(&self) -> Result<(), ProposeError> {
-        let stopped = |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(status::reason(&e));
+        let stopped =
+            |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(status::reason(&e));
         let applied = self.status().applied;
         let built = async {
             let mut status = self.watch();
@@ -305,23 +368,42 @@ impl Raft {
                     return Ok(());
                 }
                 // openraft ignores the trigger during a build, so trigger again after it.
-                self.inner.raft.trigger().snapshot().await.map_err(stopped)?;
+                self.inner
+                    .raft
+                    .trigger()
+                    .snapshot()
+                    .await
+                    .map_err(stopped)?;
                 let done = timeout(SNAPSHOT_RETRY, status.wait_for(|s| s.snapshot > at)).await;
                 if let Ok(Err(_)) = done {
                     return Err(ProposeError::Stopped("the node is stopping".into()));
                 }
             }
         };
-        timeout(CHANGE_LIMIT, built).await.map_err(|_| ProposeError::Timeout)??;
-        let upto = self.status().snapshot.saturating_sub(self.inner.snapshots.keep);
+        timeout(CHANGE_LIMIT, built)
+            .await
+            .map_err(|_| ProposeError::Timeout)??;
+        let upto = self
+            .status()
+            .snapshot
+            .saturating_sub(self.inner.snapshots.keep);
         if upto > self.status().purged {
-            self.inner.raft.trigger().purge_log(upto).await.map_err(stopped)?;
+            self.inner
+                .raft
+                .trigger()
+                .purge_log(upto)
+                .await
+                .map_err(stopped)?;
             self.wait(CHANGE_LIMIT, |s| s.purged >= upto).await?;
         }
         Ok(())
     }
 
-    async fn wait(&self, limit: Duration, is: impl FnMut(&RaftStatus) -> bool) -> Result<(), ProposeError> {
+    async fn wait(
+        &self,
+        limit: Duration,
+        is: impl FnMut(&RaftStatus) -> bool,
+    ) -> Result<(), ProposeError> {
         let mut status = self.watch();
         match timeout(limit, status.wait_for(is)).await {
             Ok(Ok(_)) => Ok(()),
@@ -347,8 +429,13 @@ impl Raft {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lease = Duration::from_millis(self.inner.timing.election_max_ms);
-        metrics.membership_config.voter_ids().eq([self.inner.node.0])
-            || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
+        metrics
+            .membership_config
+            .voter_ids()
+            .eq([self.inner.node.0])
+            || metrics
+                .last_quorum_acked
+                .is_some_and(|acked| acked.into_inner().elapsed() < lease)
     }
 
     /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack of a majority.
@@ -360,10 +447,14 @@ impl Raft {
     }
 
     /// Proposes idempotent commands, if there are any.
-    pub(super) async fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
+    pub(super) async fn propose_all(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<Reply>, ProposeError> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        self.propose(commands.into_iter().map(Request::once).collect()).await
+        self.propose(commands.into_iter().map(Request::once).collect())
+            .await
     }
 }

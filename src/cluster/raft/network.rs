@@ -24,8 +24,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use serde_bytes::ByteBuf;
@@ -73,12 +73,22 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = NetworkClient;
 
     async fn new_client(&mut self, target: u64, node: &MasterNode) -> NetworkClient {
-        NetworkClient { factory: self.clone(), target: NodeId(target), info: node.info(), conn: IdleConn::default() }
+        NetworkClient {
+            factory: self.clone(),
+            target: NodeId(target),
+            info: node.info(),
+            conn: IdleConn::default(),
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &MasterNode) -> NetworkClient {
         // Heartbeats need no entries.
-        NetworkFactory { purging: Arc::default(), ..self.clone() }.new_client(target, node).await
+        NetworkFactory {
+            purging: Arc::default(),
+            ..self.clone()
+        }
+        .new_client(target, node)
+        .await
     }
 }
 
@@ -114,15 +124,23 @@ enum HalfStream<T, R> {
 
 impl Conn {
     fn new(reader: ReadHalf<BoxDuplex>, writer: WriteHalf<BoxDuplex>) -> Self {
-        Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0, largest: 0 }
+        Conn {
+            reader: HalfStream::Idle(reader),
+            writer: HalfStream::Idle(writer),
+            late: 0,
+            largest: 0,
+        }
     }
 
     /// The halves, if no read, write or response is outstanding.
     fn into_clean(self) -> Option<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
         match self {
-            Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0, .. } => {
-                Some((reader, writer))
-            }
+            Conn {
+                reader: HalfStream::Idle(reader),
+                writer: HalfStream::Idle(writer),
+                late: 0,
+                ..
+            } => Some((reader, writer)),
             _ => None,
         }
     }
@@ -136,9 +154,13 @@ pub(crate) fn broken(e: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(e))
 }
 
-pub(crate) async fn read_answer(reader: &mut ReadHalf<BoxDuplex>) -> Result<RaftResponse, FrameError> {
+pub(crate) async fn read_answer(
+    reader: &mut ReadHalf<BoxDuplex>,
+) -> Result<RaftResponse, FrameError> {
     let ended = || FrameError::Io(io::ErrorKind::UnexpectedEof.into());
-    frame::read(reader, MAX_FRAME_BYTES).await?.ok_or_else(ended)
+    frame::read(reader, MAX_FRAME_BYTES)
+        .await?
+        .ok_or_else(ended)
 }
 
 impl NetworkClient {
@@ -148,35 +170,57 @@ impl NetworkClient {
     }
 
     fn info(&self) -> Rpc<MasterInfo> {
-        self.info.clone().ok_or_else(|| unreachable("the membership has no address of this node"))
+        self.info
+            .clone()
+            .ok_or_else(|| unreachable("the membership has no address of this node"))
     }
 
     async fn dial(&self) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
-        let stream = self.factory.link.open(self.info()?, StreamKind::Raft).await.map_err(unreachable)?;
+        let stream = self
+            .factory
+            .link
+            .open(self.info()?, StreamKind::Raft)
+            .await
+            .map_err(unreachable)?;
         self.send_hello(stream).await
     }
 
     /// Opens a stream for a snapshot; true if its protocol can resume a transfer.
     pub async fn dial_snapshot(&self) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>, bool)> {
-        let (stream, resumable) = self.factory.link.open_snapshot(self.info()?).await.map_err(unreachable)?;
+        let (stream, resumable) = self
+            .factory
+            .link
+            .open_snapshot(self.info()?)
+            .await
+            .map_err(unreachable)?;
         let (reader, writer) = self.send_hello(stream).await?;
         Ok((reader, writer, resumable))
     }
 
-    async fn send_hello(&self, stream: BoxDuplex) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
+    async fn send_hello(
+        &self,
+        stream: BoxDuplex,
+    ) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
         let (reader, mut writer) = stream.split();
         let certificate = self.factory.authorise.certificate();
-        let hello = Hello { from: self.factory.node, to: self.target, certificate };
-        frame::write(&mut writer, &hello).await.map_err(unreachable)?;
+        let hello = Hello {
+            from: self.factory.node,
+            to: self.target,
+            certificate,
+        };
+        frame::write(&mut writer, &hello)
+            .await
+            .map_err(unreachable)?;
         Ok((reader, writer))
     }
 
     async fn call(&mut self, ask: RaftRequest, option: RPCOption) -> Rpc<RaftResponse> {
         let work = async {
-            let (mut reader, mut writer) = match idle(&mut self.conn).take().and_then(Conn::into_clean) {
-                Some(halves) => halves,
-                None => self.dial().await?,
-            };
+            let (mut reader, mut writer) =
+                match idle(&mut self.conn).take().and_then(Conn::into_clean) {
+                    Some(halves) => halves,
+                    None => self.dial().await?,
+                };
             frame::write(&mut writer, &ask).await.map_err(broken)?;
             match read_answer(&mut reader).await.map_err(broken)? {
                 RaftResponse::Refused(why) => Err(unreachable(why)),
@@ -187,10 +231,16 @@ impl NetworkClient {
             }
         };
         // Opening the stream takes a round trip too, so the call needs all the time that openraft gives it.
-        timeout(option.hard_ttl(), work).await.unwrap_or_else(|_| Err(unreachable("no answer in time")))
+        timeout(option.hard_ttl(), work)
+            .await
+            .unwrap_or_else(|_| Err(unreachable("no answer in time")))
     }
 
-    async fn request_vote(&mut self, ask: RaftRequest, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn request_vote(
+        &mut self,
+        ask: RaftRequest,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
         match self.call(ask, option).await? {
             RaftResponse::Vote(response) => Ok(response),
             _ => Err(broken("the response does not match the request")),
@@ -231,7 +281,8 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                     if matches!(dialled, Ok(Err(_))) {
                         tokio::time::sleep(REDIAL_PAUSE).await;
                     }
-                    let (reader, writer) = dialled.unwrap_or_else(|_| Err(unreachable("no connection in time")))?;
+                    let (reader, writer) =
+                        dialled.unwrap_or_else(|_| Err(unreachable("no connection in time")))?;
                     Conn::new(reader, writer)
                 }
             };
@@ -252,11 +303,19 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         })
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
         self.request_vote(RaftRequest::Vote(rpc), option).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<TypeConfig>> {
         self.request_vote(RaftRequest::PreVote(rpc), option).await
     }
 
@@ -286,7 +345,11 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
 
     fn backoff(&self) -> Option<Backoff> {
         let waits = [50, 100, 200, 400].map(Duration::from_millis);
-        Some(Backoff::new(waits.into_iter().chain(std::iter::repeat(Duration::from_millis(500)))))
+        Some(Backoff::new(
+            waits
+                .into_iter()
+                .chain(std::iter::repeat(Duration::from_millis(500))),
+        ))
     }
 }
 
@@ -345,7 +408,9 @@ where
             if self.is_full() {
                 return Poll::Pending;
             }
-            let Some(input) = &mut self.input else { return Poll::Pending };
+            let Some(input) = &mut self.input else {
+                return Poll::Pending;
+            };
             let Some(request) = std::task::ready!(input.poll_next_unpin(cx)) else {
                 self.input = None;
                 return Poll::Ready(Ok(()));
@@ -353,14 +418,29 @@ where
             let Some(HalfStream::Idle(mut writer)) = self.writer.take() else {
                 return Poll::Ready(Err("the stream is broken".into()));
             };
-            let entries: Vec<ByteBuf> = request.entries.iter().map(|e| encode_entry(e).to_vec().into()).collect();
-            let earlier = if self.late == 0 && self.waiting.is_empty() { 0 } else { self.largest };
+            let entries: Vec<ByteBuf> = request
+                .entries
+                .iter()
+                .map(|e| encode_entry(e).to_vec().into())
+                .collect();
+            let earlier = if self.late == 0 && self.waiting.is_empty() {
+                0
+            } else {
+                self.largest
+            };
             self.largest = earlier.max(entries.iter().map(|entry| entry.len()).sum());
             // Requests without entries are sent during a snapshot too.
             if !entries.is_empty() {
-                self.matched.get_or_insert(request.prev_log_id.map_or(0, |id| id.index));
+                self.matched
+                    .get_or_insert(request.prev_log_id.map_or(0, |id| id.index));
             }
-            self.waiting.push_back(request.entries.last().map(|e| e.log_id).or(request.prev_log_id));
+            self.waiting.push_back(
+                request
+                    .entries
+                    .last()
+                    .map(|e| e.log_id)
+                    .or(request.prev_log_id),
+            );
             let response_limit = self.limit();
             self.writer = Some(HalfStream::Busy(Box::pin(async move {
                 let ask = RaftRequest::Append(AppendRequest {
@@ -370,7 +450,10 @@ where
                     entries,
                 });
                 let result = timeout(response_limit, frame::write(&mut writer, &ask)).await;
-                (result.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into())), writer)
+                (
+                    result.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into())),
+                    writer,
+                )
             })));
         }
     }
@@ -404,7 +487,9 @@ where
                 // A late response: its request has timed out, but the other master is alive.
                 Ok(RaftResponse::Append(Ok(_))) if self.late > 0 => self.late -= 1,
                 // A late refusal, after which the other master closes the stream.
-                Ok(_) if self.late > 0 => return Poll::Ready(Err("an earlier request was refused".into())),
+                Ok(_) if self.late > 0 => {
+                    return Poll::Ready(Err("an earlier request was refused".into()));
+                }
                 result => return Poll::Ready(result),
             }
         }
@@ -428,9 +513,14 @@ where
         }
         // openraft purges nothing while a stream needs any of those entries, however long that lasts. After an error it
         // sends a snapshot.
-        if this.matched.is_some_and(|matched| matched < this.purging.load(Ordering::Relaxed)) {
+        if this
+            .matched
+            .is_some_and(|matched| matched < this.purging.load(Ordering::Relaxed))
+        {
             this.closed = true;
-            return Poll::Ready(Some(Err(broken("the other master is too far behind for the log"))));
+            return Poll::Ready(Some(Err(broken(
+                "the other master is too far behind for the log",
+            ))));
         }
         let full = this.is_full();
         if let Poll::Ready(answer) = this.poll_read(cx) {
@@ -438,12 +528,16 @@ where
             let result = match answer {
                 // openraft would take this response for the next request's too, which has no further entries, and date
                 // its leadership from when that was sent. Only the last response for a log id proves that.
-                Ok(RaftResponse::Append(Ok(_))) if this.waiting.front().is_some_and(|next| *next <= sent) => {
+                Ok(RaftResponse::Append(Ok(_)))
+                    if this.waiting.front().is_some_and(|next| *next <= sent) =>
+                {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
                 Ok(RaftResponse::Append(Ok(_))) => {
-                    this.matched = this.matched.map(|matched| matched.max(sent.map_or(0, |id| id.index)));
+                    this.matched = this
+                        .matched
+                        .map(|matched| matched.max(sent.map_or(0, |id| id.index)));
                     Ok(Ok(sent))
                 }
                 Ok(RaftResponse::Append(Err(e))) => Ok(Err(e)),
@@ -459,7 +553,10 @@ where
             // Late responses have freed capacity for waiting requests.
             cx.waker().wake_by_ref();
         }
-        if this.input.is_none() && this.waiting.is_empty() && matches!(this.writer, Some(HalfStream::Idle(_))) {
+        if this.input.is_none()
+            && this.waiting.is_empty()
+            && matches!(this.writer, Some(HalfStream::Idle(_)))
+        {
             return Poll::Ready(None);
         }
         Poll::Pending
@@ -474,7 +571,12 @@ impl<S> Drop for AppendStream<'_, S> {
             return;
         }
         if let (Some(reader), Some(writer)) = (self.reader.take(), self.writer.take()) {
-            *self.back = Some(Conn { reader, writer, late, largest: self.largest });
+            *self.back = Some(Conn {
+                reader,
+                writer,
+                late,
+                largest: self.largest,
+            });
         }
     }
 }

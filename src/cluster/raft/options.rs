@@ -21,7 +21,10 @@ pub struct SnapshotPolicy {
 
 impl Default for SnapshotPolicy {
     fn default() -> Self {
-        SnapshotPolicy { every: 5_000, keep: 50_000 }
+        SnapshotPolicy {
+            every: 5_000,
+            keep: 50_000,
+        }
     }
 }
 
@@ -48,7 +51,12 @@ pub trait Authorise: Send + Sync + 'static {
     /// This node's certificate, shown in the first frame of every stream.
     fn certificate(&self) -> Certificate;
     /// Checks that `peer`, which the connection has authenticated, may use Raft as `node`; the error is the reason.
-    fn may_speak_raft(&self, peer: PeerId, node: NodeId, certificate: &Certificate) -> Result<(), String>;
+    fn may_speak_raft(
+        &self,
+        peer: PeerId,
+        node: NodeId,
+        certificate: &Certificate,
+    ) -> Result<(), String>;
 }
 
 /// [`Authorise`] by the cluster's certificates: masters only.
@@ -65,9 +73,18 @@ impl Authorise for CertifiedMasters {
         self.certificate.clone()
     }
 
-    fn may_speak_raft(&self, peer: PeerId, node: NodeId, certificate: &Certificate) -> Result<(), String> {
-        certificate.verify_shown_by(peer, &self.cluster, time::unix_ms()).map_err(|e| e.to_string())?;
-        certificate.require(Role::Master).map_err(|e| e.to_string())?;
+    fn may_speak_raft(
+        &self,
+        peer: PeerId,
+        node: NodeId,
+        certificate: &Certificate,
+    ) -> Result<(), String> {
+        certificate
+            .verify_shown_by(peer, &self.cluster, time::unix_ms())
+            .map_err(|e| e.to_string())?;
+        certificate
+            .require(Role::Master)
+            .map_err(|e| e.to_string())?;
         if certificate.node != Some(node) {
             return Err(format!("the certificate of {peer} is not for node {node}"));
         }

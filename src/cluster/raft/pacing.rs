@@ -35,21 +35,31 @@ pub(super) fn paced(
     requests: impl Stream<Item = Request> + Unpin,
     appended: watch::Receiver<u64>,
 ) -> impl Stream<Item = Request> {
-    stream::unfold(Pacer { requests, appended, sent: None, row: 0 }, |mut pacer| async move {
-        if let Some((sent, until)) = pacer.sent.filter(|_| pacer.row == ROW)
-            && timeout_at(until, pacer.appended.wait_for(|last| *last > sent)).await.is_err()
-        {
-            pacer.row = 0;
-        }
-        let request = pacer.requests.next().await?;
-        if let Some(last) = request.entries.last() {
-            let now = time::timer_now();
-            let close = pacer.sent.is_some_and(|(_, until)| now < until);
-            pacer.row = if close { ROW.min(pacer.row + 1) } else { 0 };
-            pacer.sent = Some((last.log_id.index, now + CLOSE));
-        }
-        Some((request, pacer))
-    })
+    stream::unfold(
+        Pacer {
+            requests,
+            appended,
+            sent: None,
+            row: 0,
+        },
+        |mut pacer| async move {
+            if let Some((sent, until)) = pacer.sent.filter(|_| pacer.row == ROW)
+                && timeout_at(until, pacer.appended.wait_for(|last| *last > sent))
+                    .await
+                    .is_err()
+            {
+                pacer.row = 0;
+            }
+            let request = pacer.requests.next().await?;
+            if let Some(last) = request.entries.last() {
+                let now = time::timer_now();
+                let close = pacer.sent.is_some_and(|(_, until)| now < until);
+                pacer.row = if close { ROW.min(pacer.row + 1) } else { 0 };
+                pacer.sent = Some((last.log_id.index, now + CLOSE));
+            }
+            Some((request, pacer))
+        },
+    )
 }
 
 #[cfg(test)]
@@ -68,17 +78,32 @@ mod tests {
         let requests = stream::repeat_with(|| {
             let last = *log.borrow();
             let new = std::mem::replace(&mut sent, last) + 1..=last;
-            let entries = new.map(|index| blank_ent::<TypeConfig>(1, 1, index)).collect();
-            Request { vote: VoteOf::new_committed(1, 1), prev_log_id: None, entries, leader_commit: None }
+            let entries = new
+                .map(|index| blank_ent::<TypeConfig>(1, 1, index))
+                .collect();
+            Request {
+                vote: VoteOf::new_committed(1, 1),
+                prev_log_id: None,
+                entries,
+                leader_commit: None,
+            }
         });
-        let mut entries = std::pin::pin!(paced(requests, appended).map(|request| request.entries.len()));
+        let mut entries =
+            std::pin::pin!(paced(requests, appended).map(|request| request.entries.len()));
         for _ in 0..2 {
             for row in 0..ROW + 3 {
                 log.send_modify(|last| *last += 1);
                 assert_eq!(entries.next().now_or_never(), Some(Some(1)));
-                assert_eq!(entries.next().now_or_never(), (row < ROW).then_some(Some(0)), "after {row}");
+                assert_eq!(
+                    entries.next().now_or_never(),
+                    (row < ROW).then_some(Some(0)),
+                    "after {row}"
+                );
             }
-            assert_eq!(tokio::time::timeout(2 * CLOSE, entries.next()).await, Ok(Some(0)));
+            assert_eq!(
+                tokio::time::timeout(2 * CLOSE, entries.next()).await,
+                Ok(Some(0))
+            );
         }
     }
 }

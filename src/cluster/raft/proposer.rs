@@ -37,7 +37,8 @@ pub(crate) struct LogClock {
 impl LogClock {
     pub fn now_ms(&self) -> u64 {
         // An unreadable state stops this node elsewhere.
-        self.clock.log_ms(self.state.meta().map_or(0, |meta| meta.time_ms))
+        self.clock
+            .log_ms(self.state.meta().map_or(0, |meta| meta.time_ms))
     }
 }
 
@@ -80,10 +81,19 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts the task that proposes.
-    pub fn start(node: NodeId, raft: OpenRaft, last_ms: u64, time: LogClock, tasks: &Tasks) -> Self {
+    pub fn start(
+        node: NodeId,
+        raft: OpenRaft,
+        last_ms: u64,
+        time: LogClock,
+        tasks: &Tasks,
+    ) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUE);
         let linger = watch::Sender::new(Duration::ZERO);
-        tasks.spawn("raft proposer", run(node, raft, last_ms, time, linger.subscribe(), inbox));
+        tasks.spawn(
+            "raft proposer",
+            run(node, raft, last_ms, time, linger.subscribe(), inbox),
+        );
         Proposer { queue, linger }
     }
 
@@ -93,27 +103,47 @@ impl Proposer {
             return Ok(Vec::new());
         }
         if requests.len() > MAX_ENTRY_REQUESTS {
-            return Err(ProposeError::TooLarge(format!("{} requests, at most {MAX_ENTRY_REQUESTS}", requests.len())));
+            return Err(ProposeError::TooLarge(format!(
+                "{} requests, at most {MAX_ENTRY_REQUESTS}",
+                requests.len()
+            )));
         }
         // Refused before the log: masters of this version would stop at an unknown command.
         if requests.iter().any(|r| !r.command.is_known()) {
-            let refused = Reply::refused(Kind::Invalid, "this master does not know the command; upgrade it");
+            let refused = Reply::refused(
+                Kind::Invalid,
+                "this master does not know the command; upgrade it",
+            );
             return Ok(vec![refused; requests.len()]);
         }
         let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
         let bytes = encoded.iter().map(Vec::len).sum();
         if bytes > CLOSE_BYTES {
-            return Err(ProposeError::TooLarge(format!("{bytes} bytes, at most {CLOSE_BYTES}")));
+            return Err(ProposeError::TooLarge(format!(
+                "{bytes} bytes, at most {CLOSE_BYTES}"
+            )));
         }
-        let admits = requests.iter().any(|r| matches!(r.command, Command::Admit { .. } | Command::Found { .. }));
-        let may_linger = requests.iter().all(|request| request.command.is_step_of_task());
+        let admits = requests
+            .iter()
+            .any(|r| matches!(r.command, Command::Admit { .. } | Command::Found { .. }));
+        let may_linger = requests
+            .iter()
+            .all(|request| request.command.is_step_of_task());
         let (answer, reply) = oneshot::channel();
-        self.queue.try_send(Proposal { requests: encoded, bytes, may_linger, admits, answer }).map_err(
-            |e| match e {
+        self.queue
+            .try_send(Proposal {
+                requests: encoded,
+                bytes,
+                may_linger,
+                admits,
+                answer,
+            })
+            .map_err(|e| match e {
                 mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
-                mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("the node is stopping".into()),
-            },
-        )?;
+                mpsc::error::TrySendError::Closed(_) => {
+                    ProposeError::Stopped("the node is stopping".into())
+                }
+            })?;
         match timeout(PROPOSE_LIMIT, reply).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
@@ -154,8 +184,17 @@ async fn run(
         let mut admits = batch[0].admits;
         let mut lingers = batch[0].may_linger;
         loop {
-            let pause = if lingers { *linger.borrow() } else { Duration::ZERO };
-            let due = last_entry + if in_flight.is_empty() { pause } else { pause.max(BEHIND) };
+            let pause = if lingers {
+                *linger.borrow()
+            } else {
+                Duration::ZERO
+            };
+            let due = last_entry
+                + if in_flight.is_empty() {
+                    pause
+                } else {
+                    pause.max(BEHIND)
+                };
             let next = match inbox.try_recv() {
                 Ok(next) => next,
                 Err(_) if now() >= due => break,
@@ -165,7 +204,8 @@ async fn run(
                     () = tokio::time::sleep_until(due.into()) => break,
                 },
             };
-            let fits = bytes + next.bytes <= CLOSE_BYTES && count + next.requests.len() <= MAX_ENTRY_REQUESTS;
+            let fits = bytes + next.bytes <= CLOSE_BYTES
+                && count + next.requests.len() <= MAX_ENTRY_REQUESTS;
             if !fits || (admits && next.admits) {
                 next_proposal = Some(next);
                 break;
@@ -186,7 +226,10 @@ async fn run(
         }
         let entry = Entry::encode_parts(last_ms, node, &requests);
         let (responder, outcome) = ProgressResponder::complete_only();
-        match raft.client_write_ff(LoggedEntry(entry.into()), Some(responder)).await {
+        match raft
+            .client_write_ff(LoggedEntry(entry.into()), Some(responder))
+            .await
+        {
             Ok(()) => {
                 let raft = raft.clone();
                 in_flight.push(Box::pin(async move {
@@ -215,7 +258,9 @@ async fn why_stopped(raft: &OpenRaft) -> String {
             }
         }
     };
-    timeout(REASON_LIMIT, saying).await.unwrap_or_else(|_| "the entry was dropped".into())
+    timeout(REASON_LIMIT, saying)
+        .await
+        .unwrap_or_else(|_| "the entry was dropped".into())
 }
 
 fn split(result: ClientWriteResult<TypeConfig>) -> ProposeResult {
@@ -231,7 +276,9 @@ fn split(result: ClientWriteResult<TypeConfig>) -> ProposeResult {
 /// The error that names the current leader.
 pub(crate) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> ProposeError {
     let info = forward.leader_node.as_ref().and_then(|node| node.info());
-    ProposeError::NotLeader { leader: forward.leader_id.map(NodeId).zip(info) }
+    ProposeError::NotLeader {
+        leader: forward.leader_id.map(NodeId).zip(info),
+    }
 }
 
 fn deliver(callers: Vec<(usize, oneshot::Sender<ProposeResult>)>, result: ProposeResult) {

@@ -60,21 +60,43 @@ impl RaftServer {
     /// Serves all protocols, builds snapshots and purges the log until the tasks are stopped.
     pub fn start(self, link: &dyn Link) {
         self.machine.snapshots().start();
-        self.tasks.spawn("raft log", maintain_log(self.raft.clone(), self.machine.clone(), self.snapshots));
+        self.tasks.spawn(
+            "raft log",
+            maintain_log(self.raft.clone(), self.machine.clone(), self.snapshots),
+        );
         let snapshots = Arc::new(Semaphore::new(MAX_SNAPSHOTS));
-        self.accept(link.accept(StreamKind::Raft), Protocol::Raft, Arc::new(Semaphore::new(MAX_STREAMS)));
-        self.accept(link.accept(StreamKind::Snapshot), Protocol::Snapshot, snapshots.clone());
-        self.accept(link.accept_resumable(), Protocol::ResumableSnapshot, snapshots);
+        self.accept(
+            link.accept(StreamKind::Raft),
+            Protocol::Raft,
+            Arc::new(Semaphore::new(MAX_STREAMS)),
+        );
+        self.accept(
+            link.accept(StreamKind::Snapshot),
+            Protocol::Snapshot,
+            snapshots.clone(),
+        );
+        self.accept(
+            link.accept_resumable(),
+            Protocol::ResumableSnapshot,
+            snapshots,
+        );
     }
 
-    fn accept(&self, mut inbound: mpsc::Receiver<InboundStream>, protocol: Protocol, served: Arc<Semaphore>) {
+    fn accept(
+        &self,
+        mut inbound: mpsc::Receiver<InboundStream>,
+        protocol: Protocol,
+        served: Arc<Semaphore>,
+    ) {
         // Idle streams of unauthenticated peers must not use up the capacity for masters, least of all for snapshots.
         let (this, unauthenticated) = (self.clone(), PeerLimits::unauthenticated());
         self.tasks.spawn("raft accept", async move {
             while let Some(stream) = inbound.recv().await {
                 let member = this.state.is_member(&stream.peer);
                 // Dropping the stream resets it, and the other master backs off.
-                let Some(permit) = unauthenticated.try_acquire(stream.peer, member) else { continue };
+                let Some(permit) = unauthenticated.try_acquire(stream.peer, member) else {
+                    continue;
+                };
                 let (server, served) = (this.clone(), served.clone());
                 this.tasks.spawn("raft stream", async move {
                     let peer = stream.peer;
@@ -95,8 +117,10 @@ impl RaftServer {
     ) -> Result<(), String> {
         let InboundStream { peer, stream } = stream;
         let (mut reader, mut writer) = stream.split();
-        let hello: Option<Hello> =
-            timeout(READ_LIMIT, frame::read(&mut reader, MAX_HELLO_BYTES)).await.map_err(text)?.map_err(text)?;
+        let hello: Option<Hello> = timeout(READ_LIMIT, frame::read(&mut reader, MAX_HELLO_BYTES))
+            .await
+            .map_err(text)?
+            .map_err(text)?;
         let Some(hello) = hello else { return Ok(()) };
         if let Err(why) = self.check(peer, &hello) {
             tracing::warn!(%peer, why, "refused a raft stream");
@@ -105,7 +129,9 @@ impl RaftServer {
             let _ = timeout(READ_LIMIT, frame::read_bytes(&mut reader, MAX_FRAME_BYTES)).await;
             return writer.close().await.map_err(text);
         }
-        let Ok(_served) = served.try_acquire_owned() else { return Err("too many streams are served".into()) };
+        let Ok(_served) = served.try_acquire_owned() else {
+            return Err("too many streams are served".into());
+        };
         drop(permit);
         match protocol {
             Protocol::Raft => {
@@ -129,7 +155,8 @@ impl RaftServer {
         if hello.to != self.node {
             return Err(format!("this is node {}, not {}", self.node, hello.to));
         }
-        self.authorise.may_speak_raft(peer, hello.from, &hello.certificate)?;
+        self.authorise
+            .may_speak_raft(peer, hello.from, &hello.certificate)?;
         if self.state.is_removed(hello.from).map_err(text)? {
             return Err(format!("node {} is no longer a member", hello.from));
         }
@@ -142,17 +169,26 @@ impl RaftServer {
         mut writer: WriteHalf<BoxDuplex>,
     ) -> Result<(), String> {
         loop {
-            let ask: Option<RaftRequest> = frame::read(&mut reader, MAX_FRAME_BYTES).await.map_err(text)?;
+            let ask: Option<RaftRequest> = frame::read(&mut reader, MAX_FRAME_BYTES)
+                .await
+                .map_err(text)?;
             let reply = match ask {
                 None => return Ok(()),
-                Some(RaftRequest::Append(first)) => return self.serve_appends(first, reader, writer).await,
-                Some(RaftRequest::Vote(request)) => RaftResponse::Vote(self.raft.vote(request).await.map_err(text)?),
+                Some(RaftRequest::Append(first)) => {
+                    return self.serve_appends(first, reader, writer).await;
+                }
+                Some(RaftRequest::Vote(request)) => {
+                    RaftResponse::Vote(self.raft.vote(request).await.map_err(text)?)
+                }
                 Some(RaftRequest::PreVote(request)) => {
                     RaftResponse::Vote(self.raft.pre_vote(request).await.map_err(text)?)
                 }
-                Some(RaftRequest::Transfer(request)) => {
-                    RaftResponse::Transfer(self.raft.handle_transfer_leader(request).await.map_err(text)?)
-                }
+                Some(RaftRequest::Transfer(request)) => RaftResponse::Transfer(
+                    self.raft
+                        .handle_transfer_leader(request)
+                        .await
+                        .map_err(text)?,
+                ),
             };
             answer(&mut writer, &reply).await?;
         }
@@ -166,8 +202,9 @@ impl RaftServer {
     ) -> Result<(), String> {
         let requests = stream::once(async { request(first) }).chain(rest(reader));
         let (stopped, pulse) = (self.tasks.clone(), self.pulse.clone());
-        let requests =
-            requests.take_while(|r| std::future::ready(r.is_ok())).filter_map(|r| std::future::ready(r.ok()));
+        let requests = requests
+            .take_while(|r| std::future::ready(r.is_ok()))
+            .filter_map(|r| std::future::ready(r.ok()));
         let requests = requests.take_until(async move { stopped.stopped().await });
         let requests = requests.inspect(move |_| pulse.heard());
         let mut results = std::pin::pin!(self.raft.stream_append(requests));
@@ -191,7 +228,10 @@ pub(crate) async fn read_message<T: serde::de::DeserializeOwned>(
     reader: &mut ReadHalf<BoxDuplex>,
     limit: usize,
 ) -> Result<T, String> {
-    let frame = timeout(READ_LIMIT, frame::read(reader, limit)).await.map_err(text)?.map_err(text)?;
+    let frame = timeout(READ_LIMIT, frame::read(reader, limit))
+        .await
+        .map_err(text)?
+        .map_err(text)?;
     frame.ok_or_else(|| "the stream ended early".into())
 }
 
@@ -200,7 +240,10 @@ async fn answer(writer: &mut WriteHalf<BoxDuplex>, answer: &RaftResponse) -> Res
 }
 
 fn request(append: AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, String> {
-    let entries = append.entries.into_iter().map(|bytes| decode_entry(bytes.into_vec().into()).map_err(text));
+    let entries = append
+        .entries
+        .into_iter()
+        .map(|bytes| decode_entry(bytes.into_vec().into()).map_err(text));
     Ok(AppendEntriesRequest {
         vote: append.vote,
         prev_log_id: append.prev,
@@ -209,7 +252,9 @@ fn request(append: AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, St
     })
 }
 
-fn rest(reader: ReadHalf<BoxDuplex>) -> impl Stream<Item = Result<AppendEntriesRequest<TypeConfig>, String>> {
+fn rest(
+    reader: ReadHalf<BoxDuplex>,
+) -> impl Stream<Item = Result<AppendEntriesRequest<TypeConfig>, String>> {
     stream::unfold(reader, |mut reader| async move {
         let next = match frame::read::<_, RaftRequest>(&mut reader, MAX_FRAME_BYTES).await {
             Ok(None) => return None,

@@ -41,7 +41,10 @@ pub(crate) struct SnapshotChunk {
 
 impl SnapshotChunk {
     pub fn new(data: Vec<u8>) -> Self {
-        SnapshotChunk { crc: crc32fast::hash(&data), data }
+        SnapshotChunk {
+            crc: crc32fast::hash(&data),
+            data,
+        }
     }
 }
 
@@ -65,8 +68,16 @@ pub(crate) struct SnapshotOffer {
 impl SnapshotOffer {
     /// The name of the partial file, the same for every sender.
     pub fn name(&self) -> String {
-        let all = [&stored::encode(&self.last)[..], &self.bytes.to_be_bytes(), &self.hash].concat();
-        Sha256::digest(all)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        let all = [
+            &stored::encode(&self.last)[..],
+            &self.bytes.to_be_bytes(),
+            &self.hash,
+        ]
+        .concat();
+        Sha256::digest(all)[..16]
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
     }
 }
 

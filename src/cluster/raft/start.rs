@@ -34,18 +34,34 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(10);
 const CLOSE_PAUSE: Duration = Duration::from_millis(20);
 
 fn store(e: StoreError) -> ClusterError {
-    ClusterError::Storage { kind: e.kind(), message: e.to_string() }
+    ClusterError::Storage {
+        kind: e.kind(),
+        message: e.to_string(),
+    }
 }
 
 pub(super) fn failed(e: std::io::Error) -> ClusterError {
-    let kind = if e.kind() == std::io::ErrorKind::InvalidData { Kind::Corrupt } else { HasKind::kind(&e) };
-    ClusterError::Storage { kind, message: e.to_string() }
+    let kind = if e.kind() == std::io::ErrorKind::InvalidData {
+        Kind::Corrupt
+    } else {
+        HasKind::kind(&e)
+    };
+    ClusterError::Storage {
+        kind,
+        message: e.to_string(),
+    }
 }
 
 fn unreadable(e: StateError) -> ClusterError {
     match e {
-        StateError::Level { level } => ClusterError::Level { needed: level, supported: FEATURE_LEVEL },
-        e => ClusterError::Storage { kind: e.kind(), message: e.to_string() },
+        StateError::Level { level } => ClusterError::Level {
+            needed: level,
+            supported: FEATURE_LEVEL,
+        },
+        e => ClusterError::Storage {
+            kind: e.kind(),
+            message: e.to_string(),
+        },
     }
 }
 
@@ -72,7 +88,9 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         purge_batch_size: 256,
         ..Config::default()
     };
-    config.validate().map_err(|e| ClusterError::Raft { reason: e.to_string() })
+    config.validate().map_err(|e| ClusterError::Raft {
+        reason: e.to_string(),
+    })
 }
 
 /// Raft's files in a repo.
@@ -111,7 +129,10 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
     };
     if tokio::time::timeout(CLOSE_LIMIT, closed).await.is_err() {
         let limit = CLOSE_LIMIT;
-        return Err(ClusterError::Timeout { what: "the end of the earlier membership's log".into(), limit });
+        return Err(ClusterError::Timeout {
+            what: "the end of the earlier membership's log".into(),
+            limit,
+        });
     }
     let removing = repo.clone();
     let removed = crate::base::spawn_blocking(move || removing.remove_raft(NAME)).await;
@@ -120,9 +141,32 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
 }
 
 /// See [`Raft::start`].
-pub(crate) async fn start(clock: Clock, options: RaftOptions, tasks: &Tasks) -> Result<Raft, ClusterError> {
-    let RaftOptions { node, repo, link, timing, snapshots, authorise } = options;
-    start_by(clock, RaftFiles::open(&repo)?, StartOptions { node, link, timing, snapshots, authorise }, tasks).await
+pub(crate) async fn start(
+    clock: Clock,
+    options: RaftOptions,
+    tasks: &Tasks,
+) -> Result<Raft, ClusterError> {
+    let RaftOptions {
+        node,
+        repo,
+        link,
+        timing,
+        snapshots,
+        authorise,
+    } = options;
+    start_by(
+        clock,
+        RaftFiles::open(&repo)?,
+        StartOptions {
+            node,
+            link,
+            timing,
+            snapshots,
+            authorise,
+        },
+        tasks,
+    )
+    .await
 }
 
 /// [`RaftOptions`] without the repository.
@@ -136,18 +180,42 @@ pub(crate) struct StartOptions {
 
 /// [`start_by`] with this machine's clock.
 #[cfg(test)]
-pub(crate) async fn start_on(disk: RaftFiles, settings: StartOptions, tasks: &Tasks) -> Result<Raft, ClusterError> {
+pub(crate) async fn start_on(
+    disk: RaftFiles,
+    settings: StartOptions,
+    tasks: &Tasks,
+) -> Result<Raft, ClusterError> {
     start_by(Clock::default(), disk, settings, tasks).await
 }
 
 /// [`start`] on files that are open.
-async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: &Tasks) -> Result<Raft, ClusterError> {
-    let StartOptions { node, link, timing, snapshots, authorise } = settings;
-    let RaftFiles { folder, marker, storage_id, wal: (wal, recovered), kv } = disk;
+async fn start_by(
+    clock: Clock,
+    disk: RaftFiles,
+    settings: StartOptions,
+    tasks: &Tasks,
+) -> Result<Raft, ClusterError> {
+    let StartOptions {
+        node,
+        link,
+        timing,
+        snapshots,
+        authorise,
+    } = settings;
+    let RaftFiles {
+        folder,
+        marker,
+        storage_id,
+        wal: (wal, recovered),
+        kv,
+    } = disk;
     let (events, _) = broadcast::channel(EVENTS);
     let log = LogStore::open(wal, recovered).await.map_err(failed)?;
-    let machine = StateMachine::open(kv, &folder.join("snapshots"), events.clone()).map_err(failed)?;
-    machine.check_recoverable(log.last(), log.purged()).map_err(failed)?;
+    let machine =
+        StateMachine::open(kv, &folder.join("snapshots"), events.clone()).map_err(failed)?;
+    machine
+        .check_recoverable(log.last(), log.purged())
+        .map_err(failed)?;
     let empty = log.is_pristine() && machine.applied().is_none();
     let cluster = authorise.certificate().cluster();
     if empty && log_marker::exists(&marker, &cluster, node).map_err(failed)? {
@@ -170,13 +238,24 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     let config = Arc::new(config(timing, snapshots)?);
     let raft = OpenRaft::new(node.0, config, factory, log, machine.clone())
         .await
-        .map_err(|e| ClusterError::Raft { reason: e.to_string() })?;
+        .map_err(|e| ClusterError::Raft {
+            reason: e.to_string(),
+        })?;
     elect_single_voter(node, &raft).await;
-    let time = LogClock { clock, state: state.clone() };
+    let time = LogClock {
+        clock,
+        state: state.clone(),
+    };
     let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
     heartbeats::start(raft.clone(), timing, tasks);
     let pulse = Arc::new(Pulse::default());
-    Succession { node, raft: raft.clone(), link: link.clone(), timing }.start(pulse.clone(), tasks);
+    Succession {
+        node,
+        raft: raft.clone(),
+        link: link.clone(),
+        timing,
+    }
+    .start(pulse.clone(), tasks);
     let serving = tasks.child();
     let server = RaftServer {
         node,
@@ -190,7 +269,10 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     };
     server.start(&*link);
     let (status, leads, leader) = status::watch(node, &raft, tasks);
-    tasks.spawn("raft log marker", write_log_marker(marker, cluster, node, status.clone()));
+    tasks.spawn(
+        "raft log marker",
+        write_log_marker(marker, cluster, node, status.clone()),
+    );
     let raft = Raft {
         inner: Arc::new(Inner {
             node,
@@ -218,8 +300,14 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
 
 /// Skips the election timeout of a single voter: no other master can lead.
 async fn elect_single_voter(node: NodeId, raft: &OpenRaft) {
-    let alone =
-        move |state: &RaftState<TypeConfig>| state.membership_state.effective().membership().voter_ids().eq([node.0]);
+    let alone = move |state: &RaftState<TypeConfig>| {
+        state
+            .membership_state
+            .effective()
+            .membership()
+            .voter_ids()
+            .eq([node.0])
+    };
     // If Raft has stopped, its status has the reason.
     if raft.with_raft_state(alone).await.is_ok_and(|alone| alone) {
         let _ = raft.trigger().elect(false).await;
@@ -227,14 +315,20 @@ async fn elect_single_voter(node: NodeId, raft: &OpenRaft) {
 }
 
 /// Refuses a log that ends before the applied or purged entries: it has lost acknowledged entries and must not vote.
-fn check_log_complete(node: NodeId, log: &LogStore, machine: &StateMachine) -> Result<(), ClusterError> {
+fn check_log_complete(
+    node: NodeId,
+    log: &LogStore,
+    machine: &StateMachine,
+) -> Result<(), ClusterError> {
     let refuse = |reason: String| Err(ClusterError::Identity { node, reason });
     let (last, applied, purged) = (log.last(), machine.applied(), log.purged());
     let covered = machine.snapshot().map_err(failed)?;
     if log.is_pristine() && applied.is_some() {
         return refuse("its log is gone, and with it the votes it gave".into());
     }
-    let shown = |id: Option<super::types::LogIdOf>| id.map_or("nothing".into(), |id| format!("entry {}", id.index));
+    let shown = |id: Option<super::types::LogIdOf>| {
+        id.map_or("nothing".into(), |id| format!("entry {}", id.index))
+    };
     if applied > last && applied > covered {
         return refuse(format!(
             "its log ends at {}, but {} was applied; it was rolled back",
@@ -262,7 +356,9 @@ async fn write_log_marker(
     if status.wait_for(|status| status.applied > 0).await.is_err() {
         return;
     }
-    if let Ok(Err(e)) = crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await {
+    if let Ok(Err(e)) =
+        crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await
+    {
         tracing::warn!("the marker file of the Raft log cannot be written: {e}");
     }
 }

@@ -8,14 +8,17 @@ use std::{
 
 use futures::{Stream, StreamExt};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StoredMembership, storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StoredMembership,
+    storage::RaftStateMachine,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use crate::{
     base::{cbor, spawn_blocking},
-    cluster::state::{self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables},
+    cluster::state::{
+        self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables,
+    },
     store::{Batch, Durability, Kv},
 };
 
@@ -23,8 +26,8 @@ use super::{
     snapshot::{LogSizes, SnapshotContent, SnapshotFile, SnapshotStore},
     stored::{self, Stored},
     types::{
-        CommittedLeaderId, EntryOf, LogIdOf, MasterNode, Replies, SnapshotMetaOf, StoredMembershipOf, TypeConfig,
-        decode_small,
+        CommittedLeaderId, EntryOf, LogIdOf, MasterNode, Replies, SnapshotMetaOf,
+        StoredMembershipOf, TypeConfig, decode_small,
     },
 };
 
@@ -106,8 +109,16 @@ pub(crate) struct StateMachine {
 impl StateMachine {
     /// Opens the state in `kv` and its snapshots in `folder`. A snapshot that is newer than the state is installed: a
     /// crash has interrupted its installation.
-    pub fn open(kv: Arc<dyn Kv>, folder: &Path, events: broadcast::Sender<(u64, Event)>) -> io::Result<Self> {
-        let snapshots = Arc::new(SnapshotStore::open(kv.clone(), folder, read_applied(&*kv)?.last)?);
+    pub fn open(
+        kv: Arc<dyn Kv>,
+        folder: &Path,
+        events: broadcast::Sender<(u64, Event)>,
+    ) -> io::Result<Self> {
+        let snapshots = Arc::new(SnapshotStore::open(
+            kv.clone(),
+            folder,
+            read_applied(&*kv)?.last,
+        )?);
         let applied = Arc::new(Mutex::new(read_applied(&*kv)?));
         Ok(StateMachine {
             kv,
@@ -122,17 +133,26 @@ impl StateMachine {
 
     /// Typed reads of the state.
     pub fn reader(&self) -> StateReader<KvTables> {
-        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone()).with_member_cache(self.members.clone())
+        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone())
+            .with_member_cache(self.members.clone())
     }
 
     /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to `last`) misses entries.
-    pub fn check_recoverable(&self, last: Option<LogIdOf>, purged: Option<LogIdOf>) -> io::Result<()> {
-        self.snapshots.check_recoverable(self.applied(), last, purged)
+    pub fn check_recoverable(
+        &self,
+        last: Option<LogIdOf>,
+        purged: Option<LogIdOf>,
+    ) -> io::Result<()> {
+        self.snapshots
+            .check_recoverable(self.applied(), last, purged)
     }
 
     /// The last applied entry and membership.
     pub fn applied_record(&self) -> Applied {
-        self.applied.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.applied
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     fn set_applied(&self, applied: Applied) {
@@ -141,7 +161,10 @@ impl StateMachine {
 
     /// The last entry applied.
     pub fn applied(&self) -> Option<LogIdOf> {
-        self.applied.lock().unwrap_or_else(PoisonError::into_inner).last
+        self.applied
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .last
     }
 
     /// The last entry in the current snapshot.
@@ -160,13 +183,26 @@ impl StateMachine {
     }
 
     fn snapshot_of(&self, meta: SnapshotMetaOf, content: Option<SnapshotContent>) -> SnapshotOf {
-        Snapshot { meta, snapshot: SnapshotFile { home: self.snapshots.clone(), content, received: None } }
+        Snapshot {
+            meta,
+            snapshot: SnapshotFile {
+                home: self.snapshots.clone(),
+                content,
+                received: None,
+            },
+        }
     }
 
     /// Replaces a missing snapshot: openraft gets the metadata of the state, from which one can be built.
     fn placeholder(&self) -> SnapshotOf {
         let Applied { last, membership } = self.applied_record();
-        self.snapshot_of(SnapshotMetaOf { last_log_id: last, last_membership: membership }, None)
+        self.snapshot_of(
+            SnapshotMetaOf {
+                last_log_id: last,
+                last_membership: membership,
+            },
+            None,
+        )
     }
 
     /// Makes everything applied so far durable.
@@ -183,7 +219,9 @@ fn read_applied(kv: &dyn Kv) -> io::Result<Applied> {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
@@ -198,7 +236,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<openraft::storage::EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+        S: Stream<Item = io::Result<openraft::storage::EntryResponder<TypeConfig>>>
+            + Unpin
+            + OptionalSend,
     {
         let mut chunks = entries.chunks(APPLY_BATCH);
         while let Some(chunk) = chunks.next().await {
@@ -225,8 +265,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             let (kv, large) = (self.kv.clone(), batch.len() > INLINE_ROWS);
             let commit = move || kv.commit(batch, Durability::Lazy).map_err(io::Error::other);
-            events.iter().for_each(|(_, event)| self.members.prepare(event));
-            if large { blocking(commit).await } else { commit() }?;
+            events
+                .iter()
+                .for_each(|(_, event)| self.members.prepare(event));
+            if large {
+                blocking(commit).await
+            } else {
+                commit()
+            }?;
             self.members.committed();
             if let Some(last) = applied.last {
                 self.sizes().add(last.index, bytes as u64);
@@ -244,14 +290,24 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        Some(Builder { machine: self.clone(), force })
+        Some(Builder {
+            machine: self.clone(),
+            force,
+        })
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { machine: self.clone(), force: false }
+        Builder {
+            machine: self.clone(),
+            force: false,
+        }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, snapshot: SnapshotFile) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
         let (kv, snapshots, covered) = (self.kv.clone(), self.snapshots.clone(), meta.clone());
         self.members.prepare(&Event::Reloaded);
         blocking(move || {
@@ -270,8 +326,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         .await?;
         self.members.committed();
         tracing::debug!(snapshot_step = "the state is replaced");
-        self.set_applied(Applied { last: meta.last_log_id, membership: meta.last_membership.clone() });
-        let _ = self.events.send((meta.last_log_id.map_or(0, |id| id.index), Event::Reloaded));
+        self.set_applied(Applied {
+            last: meta.last_log_id,
+            membership: meta.last_membership.clone(),
+        });
+        let _ = self
+            .events
+            .send((meta.last_log_id.map_or(0, |id| id.index), Event::Reloaded));
         Ok(())
     }
 

@@ -19,25 +19,35 @@ use super::{
 /// The reason why openraft has stopped, without the location and error type that openraft puts before it.
 pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
     let text = fatal.to_string();
-    text.rsplit_once("std::io::error::Error: ").map_or(text.as_str(), |(_, said)| said).to_owned()
+    text.rsplit_once("std::io::error::Error: ")
+        .map_or(text.as_str(), |(_, said)| said)
+        .to_owned()
 }
 
 /// The status from openraft's metrics.
 pub(crate) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus {
-    let mut status = RaftStatus { node, ..RaftStatus::default() };
+    let mut status = RaftStatus {
+        node,
+        ..RaftStatus::default()
+    };
     update(&mut status, metrics, true);
     status
 }
 
 /// Brings a status up to date; returns whether it has changed. The masters' addresses are copied only if needed.
-fn update(status: &mut RaftStatus, metrics: &RaftMetrics<TypeConfig>, new_membership: bool) -> bool {
+fn update(
+    status: &mut RaftStatus,
+    metrics: &RaftMetrics<TypeConfig>,
+    new_membership: bool,
+) -> bool {
     fn set<T: PartialEq>(field: &mut T, value: T) -> bool {
         std::mem::replace(field, value) != *field
     }
     let membership = metrics.membership_config.membership();
     let info = |id: &u64| membership.get_node(id).and_then(|n| n.info());
     let listed = |ids: &mut dyn Iterator<Item = u64>| -> Vec<(NodeId, MasterInfo)> {
-        ids.filter_map(|id| info(&id).map(|info| (NodeId(id), info))).collect()
+        ids.filter_map(|id| info(&id).map(|info| (NodeId(id), info)))
+            .collect()
     };
     let index = |id: &Option<LogIdOf>| id.map_or(0, |id| id.index);
     let stopped = metrics.running_state.as_ref().err().map(reason);
@@ -54,10 +64,17 @@ fn update(status: &mut RaftStatus, metrics: &RaftMetrics<TypeConfig>, new_member
         && metrics.state.is_leader()
         && metrics.vote.committed
         && metrics.vote.leader_id.term == metrics.current_term;
-    let matched = metrics.replication.iter().flatten().map(|(id, matched)| (NodeId(*id), index(matched)));
+    let matched = metrics
+        .replication
+        .iter()
+        .flatten()
+        .map(|(id, matched)| (NodeId(*id), index(matched)));
     changed
         | set(&mut status.term, metrics.current_term)
-        | set(&mut status.committed, index(&metrics.cluster_committed.max(metrics.local_committed)))
+        | set(
+            &mut status.committed,
+            index(&metrics.cluster_committed.max(metrics.local_committed)),
+        )
         | set(&mut status.applied, index(&metrics.last_applied))
         | set(&mut status.last_log, metrics.last_log_index.unwrap_or(0))
         | set(&mut status.snapshot, index(&metrics.snapshot))
@@ -72,12 +89,19 @@ pub(super) fn watch(
     node: NodeId,
     raft: &OpenRaft,
     tasks: &Tasks,
-) -> (watch::Receiver<RaftStatus>, watch::Receiver<bool>, watch::Receiver<Option<PeerId>>) {
+) -> (
+    watch::Receiver<RaftStatus>,
+    watch::Receiver<bool>,
+    watch::Receiver<Option<PeerId>>,
+) {
     let mut metrics = raft.metrics();
     let first = of(node, &metrics.borrow_watched());
     let leader_of = |status: &RaftStatus| status.leader_info.as_ref().map(|info| info.peer);
     let leader = watch::Sender::new(leader_of(&first));
-    let (leads, status) = (watch::Sender::new(first.is_leader), watch::Sender::new(first));
+    let (leads, status) = (
+        watch::Sender::new(first.is_leader),
+        watch::Sender::new(first),
+    );
     let receivers = (status.subscribe(), leads.subscribe(), leader.subscribe());
     tasks.spawn("raft status", async move {
         let mut membership = Arc::default();
@@ -87,8 +111,12 @@ pub(super) fn watch(
                 let before = std::mem::replace(&mut membership, metrics.membership_config.clone());
                 let changed = update(status, &metrics, !Arc::ptr_eq(&before, &membership));
                 // Under the status's lock, so that a reader of the new status finds the same here.
-                leads.send_if_modified(|leads| std::mem::replace(leads, status.is_leader) != status.is_leader);
-                leader.send_if_modified(|leader| std::mem::replace(leader, leader_of(status)) != *leader);
+                leads.send_if_modified(|leads| {
+                    std::mem::replace(leads, status.is_leader) != status.is_leader
+                });
+                leader.send_if_modified(|leader| {
+                    std::mem::replace(leader, leader_of(status)) != *leader
+                });
                 changed
             });
             if metrics.changed().await.is_err() {
@@ -125,20 +153,42 @@ pub(crate) struct RaftPeer {
 
 /// Whether no change of the Raft membership is in progress.
 pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+    let (effective, committed) = (
+        &metrics.membership_config,
+        &metrics.committed_membership_config,
+    );
     effective.membership().get_joint_config().len() == 1 && effective.log_id() == committed.log_id()
 }
 
 /// The group from the leader's metrics; `lately` is the greatest age of a recent acknowledgement.
-pub(crate) fn group(node: NodeId, metrics: &RaftMetrics<TypeConfig>, lately: Duration) -> RaftGroup {
-    let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+pub(crate) fn group(
+    node: NodeId,
+    metrics: &RaftMetrics<TypeConfig>,
+    lately: Duration,
+) -> RaftGroup {
+    let (effective, committed) = (
+        &metrics.membership_config,
+        &metrics.committed_membership_config,
+    );
     let membership = effective.membership();
-    let acknowledged = |id: &u64| metrics.heartbeat.as_ref().and_then(|all| all.get(id).copied().flatten());
+    let acknowledged = |id: &u64| {
+        metrics
+            .heartbeat
+            .as_ref()
+            .and_then(|all| all.get(id).copied().flatten())
+    };
     let peer = |id: u64| RaftPeer {
         node: NodeId(id),
-        votes: membership.get_joint_config().iter().any(|voters| voters.contains(&id)),
+        votes: membership
+            .get_joint_config()
+            .iter()
+            .any(|voters| voters.contains(&id)),
         live: id == node.0 || acknowledged(&id).is_some_and(|at| at.elapsed() <= lately),
-        stored: metrics.replication.as_ref().and_then(|all| all.get(&id).copied().flatten()).map(|id| id.index),
+        stored: metrics
+            .replication
+            .as_ref()
+            .and_then(|all| all.get(&id).copied().flatten())
+            .map(|id| id.index),
     };
     RaftGroup {
         entry: *effective.log_id(),

@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{
     LogId, Membership, StoredMembership,
-    raft::{StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{
+        StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    },
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned, de::Error};
 
 use crate::{base::cbor, cluster::state::command::MAX_ENTRY_BYTES};
 
 use super::types::{
-    CommittedLeaderId, LogIdOf, MasterNode, MembershipOf, RecordError, SnapshotMetaOf, StoredMembershipOf, TypeConfig,
-    VoteOf,
+    CommittedLeaderId, LogIdOf, MasterNode, MembershipOf, RecordError, SnapshotMetaOf,
+    StoredMembershipOf, TypeConfig, VoteOf,
 };
 
 /// An openraft type with a stable encoding.
@@ -101,12 +103,18 @@ impl Stored for VoteOf {
 
     fn to_own(&self) -> OwnVote {
         let CommittedLeaderId { term, node_id } = self.leader_id;
-        OwnVote { leader_id: OwnLeaderId { term, node_id }, committed: self.committed }
+        OwnVote {
+            leader_id: OwnLeaderId { term, node_id },
+            committed: self.committed,
+        }
     }
 
     fn from_own(own: OwnVote) -> Result<Self, String> {
         let OwnLeaderId { term, node_id } = own.leader_id;
-        Ok(VoteOf { leader_id: CommittedLeaderId { term, node_id }, committed: own.committed })
+        Ok(VoteOf {
+            leader_id: CommittedLeaderId { term, node_id },
+            committed: own.committed,
+        })
     }
 }
 
@@ -122,12 +130,18 @@ impl Stored for LogIdOf {
 
     fn to_own(&self) -> OwnLogId {
         let CommittedLeaderId { term, node_id } = self.leader_id;
-        OwnLogId { leader_id: OwnLeaderId { term, node_id }, index: self.index }
+        OwnLogId {
+            leader_id: OwnLeaderId { term, node_id },
+            index: self.index,
+        }
     }
 
     fn from_own(own: OwnLogId) -> Result<Self, String> {
         let OwnLeaderId { term, node_id } = own.leader_id;
-        Ok(LogId { leader_id: CommittedLeaderId { term, node_id }, index: own.index })
+        Ok(LogId {
+            leader_id: CommittedLeaderId { term, node_id },
+            index: own.index,
+        })
     }
 }
 
@@ -145,7 +159,10 @@ impl Stored for MembershipOf {
 
     fn to_own(&self) -> OwnMembership {
         let nodes = self.nodes().map(|(id, node)| (*id, node.clone())).collect();
-        OwnMembership { configs: self.get_joint_config().clone(), nodes }
+        OwnMembership {
+            configs: self.get_joint_config().clone(),
+            nodes,
+        }
     }
 
     fn from_own(own: OwnMembership) -> Result<Self, String> {
@@ -165,11 +182,17 @@ impl Stored for StoredMembershipOf {
     type Own = OwnStoredMembership;
 
     fn to_own(&self) -> OwnStoredMembership {
-        OwnStoredMembership { log_id: self.log_id().to_own(), membership: self.membership().to_own() }
+        OwnStoredMembership {
+            log_id: self.log_id().to_own(),
+            membership: self.membership().to_own(),
+        }
     }
 
     fn from_own(own: OwnStoredMembership) -> Result<Self, String> {
-        Ok(StoredMembership::new(Stored::from_own(own.log_id)?, Stored::from_own(own.membership)?))
+        Ok(StoredMembership::new(
+            Stored::from_own(own.log_id)?,
+            Stored::from_own(own.membership)?,
+        ))
     }
 }
 
@@ -278,7 +301,9 @@ impl Stored for StreamAppendError<TypeConfig> {
     fn from_own(own: OwnAppendError) -> Result<Self, String> {
         Ok(match own {
             OwnAppendError::Conflict(id) => StreamAppendError::Conflict(Stored::from_own(id)?),
-            OwnAppendError::HigherVote(vote) => StreamAppendError::HigherVote(Stored::from_own(vote)?),
+            OwnAppendError::HigherVote(vote) => {
+                StreamAppendError::HigherVote(Stored::from_own(vote)?)
+            }
         })
     }
 }
@@ -304,15 +329,25 @@ impl Stored for TransferLeaderRequest<TypeConfig> {
 
     fn from_own(own: OwnTransferRequest) -> Result<Self, String> {
         let last_log_id = Stored::from_own(own.last_log_id)?;
-        Ok(TransferLeaderRequest::new(Stored::from_own(own.from_leader)?, own.to_node_id, last_log_id))
+        Ok(TransferLeaderRequest::new(
+            Stored::from_own(own.from_leader)?,
+            own.to_node_id,
+            last_log_id,
+        ))
     }
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) enum OwnTransferError {
-    VoteChanged { expected: OwnVote, actual: OwnVote },
-    LogNotFlushed { expected: Option<OwnLogId>, actual: Option<OwnLogId> },
+    VoteChanged {
+        expected: OwnVote,
+        actual: OwnVote,
+    },
+    LogNotFlushed {
+        expected: Option<OwnLogId>,
+        actual: Option<OwnLogId>,
+    },
 }
 
 impl Stored for TransferLeaderError<TypeConfig> {
@@ -321,24 +356,34 @@ impl Stored for TransferLeaderError<TypeConfig> {
     fn to_own(&self) -> OwnTransferError {
         match self {
             TransferLeaderError::VoteChanged { expected, actual } => {
-                OwnTransferError::VoteChanged { expected: expected.to_own(), actual: actual.to_own() }
+                OwnTransferError::VoteChanged {
+                    expected: expected.to_own(),
+                    actual: actual.to_own(),
+                }
             }
             TransferLeaderError::LogNotFlushed { expected, actual } => {
-                OwnTransferError::LogNotFlushed { expected: expected.to_own(), actual: actual.to_own() }
+                OwnTransferError::LogNotFlushed {
+                    expected: expected.to_own(),
+                    actual: actual.to_own(),
+                }
             }
         }
     }
 
     fn from_own(own: OwnTransferError) -> Result<Self, String> {
         Ok(match own {
-            OwnTransferError::VoteChanged { expected, actual } => TransferLeaderError::VoteChanged {
-                expected: Stored::from_own(expected)?,
-                actual: Stored::from_own(actual)?,
-            },
-            OwnTransferError::LogNotFlushed { expected, actual } => TransferLeaderError::LogNotFlushed {
-                expected: Stored::from_own(expected)?,
-                actual: Stored::from_own(actual)?,
-            },
+            OwnTransferError::VoteChanged { expected, actual } => {
+                TransferLeaderError::VoteChanged {
+                    expected: Stored::from_own(expected)?,
+                    actual: Stored::from_own(actual)?,
+                }
+            }
+            OwnTransferError::LogNotFlushed { expected, actual } => {
+                TransferLeaderError::LogNotFlushed {
+                    expected: Stored::from_own(expected)?,
+                    actual: Stored::from_own(actual)?,
+                }
+            }
         })
     }
 }

@@ -44,7 +44,8 @@ pub(crate) struct Pulse {
 impl Pulse {
     /// An append or a heartbeat has come.
     pub fn heard(&self) {
-        self.last_ms.store(since_boot().as_millis() as u64, Ordering::Relaxed);
+        self.last_ms
+            .store(since_boot().as_millis() as u64, Ordering::Relaxed);
     }
 
     /// The stream of a master has ended.
@@ -108,11 +109,21 @@ impl Succession {
     fn leader(&self) -> Option<Lost> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader.filter(|_| metrics.state == ServerState::Follower)?;
+        let id = metrics
+            .current_leader
+            .filter(|_| metrics.state == ServerState::Follower)?;
         let members = metrics.membership_config.membership();
-        let rank = members.voter_ids().filter(|voter| *voter != id).position(|voter| voter == self.node.0)?;
+        let rank = members
+            .voter_ids()
+            .filter(|voter| *voter != id)
+            .position(|voter| voter == self.node.0)?;
         let info = members.get_node(&id)?.info()?;
-        Some(Lost { id, info, vote: metrics.vote, rank: u32::try_from(rank).unwrap_or(u32::MAX) })
+        Some(Lost {
+            id,
+            info,
+            vote: metrics.vote,
+            rank: u32::try_from(rank).unwrap_or(u32::MAX),
+        })
     }
 
     /// Gives up the leader's lease, and asks for elections until there is a new leader.
@@ -126,7 +137,9 @@ impl Succession {
         let asking = async {
             // One follower after another, and at longer and longer intervals, so that they do not share the votes for ever.
             let mut wait = self.heartbeat() / 2 * (1 + lost.rank);
-            if !release().await || lost.rank > 0 && self.is_replaced(&lost, self.heartbeat() * lost.rank).await {
+            if !release().await
+                || lost.rank > 0 && self.is_replaced(&lost, self.heartbeat() * lost.rank).await
+            {
                 return;
             }
             while release().await

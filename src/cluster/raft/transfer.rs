@@ -16,7 +16,10 @@ impl Raft {
     }
 
     /// As [`Raft::transfer_leader`], to the candidate that is ready first.
-    pub(in crate::cluster) async fn transfer_to_any(&self, candidates: &[NodeId]) -> Result<(), ProposeError> {
+    pub(in crate::cluster) async fn transfer_to_any(
+        &self,
+        candidates: &[NodeId],
+    ) -> Result<(), ProposeError> {
         self.settled().await?;
         let limit = Duration::from_millis(4 * self.inner.timing.election_max_ms);
         let to = self.first_ready(candidates, limit).await?;
@@ -24,8 +27,14 @@ impl Raft {
             return Ok(());
         }
         let term = self.status().term;
-        self.inner.raft.trigger().transfer_leader(to.0).await.map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
-        self.wait(limit, |now| now.term > term && now.leader.is_some()).await?;
+        self.inner
+            .raft
+            .trigger()
+            .transfer_leader(to.0)
+            .await
+            .map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
+        self.wait(limit, |now| now.term > term && now.leader.is_some())
+            .await?;
         match self.status().leader {
             Some(leader) if candidates.contains(&leader) => Ok(()),
             _ => Err(self.not_leader()),
@@ -33,28 +42,61 @@ impl Raft {
     }
 
     /// The first voter among `candidates` that answers a request from now on, and has the log as it is now.
-    async fn first_ready(&self, candidates: &[NodeId], limit: Duration) -> Result<NodeId, ProposeError> {
+    async fn first_ready(
+        &self,
+        candidates: &[NodeId],
+        limit: Duration,
+    ) -> Result<NodeId, ProposeError> {
         let (before, began) = (self.status(), TypeConfig::now());
         if !before.is_leader {
             return Err(self.not_leader());
         }
-        let names = candidates.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" or ");
-        let voters = || before.voters.iter().map(|(node, _)| *node).filter(|node| candidates.contains(node));
+        let names = candidates
+            .iter()
+            .map(NodeId::to_string)
+            .collect::<Vec<_>>()
+            .join(" or ");
+        let voters = || {
+            before
+                .voters
+                .iter()
+                .map(|(node, _)| *node)
+                .filter(|node| candidates.contains(node))
+        };
         if voters().next().is_none() {
-            return Err(ProposeError::Membership(format!("node {names} is not a voter")));
+            return Err(ProposeError::Membership(format!(
+                "node {names} is not a voter"
+            )));
         }
         let ready = |metrics: &RaftMetrics<TypeConfig>| {
             voters().find(|node| {
-                let answered = metrics.heartbeat.as_ref().and_then(|all| *all.get(&node.0)?);
-                let stored = metrics.replication.as_ref().and_then(|all| *all.get(&node.0)?);
+                let answered = metrics
+                    .heartbeat
+                    .as_ref()
+                    .and_then(|all| *all.get(&node.0)?);
+                let stored = metrics
+                    .replication
+                    .as_ref()
+                    .and_then(|all| *all.get(&node.0)?);
                 *node == before.node
                     || answered.is_some_and(|at| at.into_inner() >= began)
                         && stored.is_some_and(|id| id.index >= before.last_log)
             })
         };
-        self.inner.raft.trigger().heartbeat().await.map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
+        self.inner
+            .raft
+            .trigger()
+            .heartbeat()
+            .await
+            .map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
         let wait = self.inner.raft.wait(Some(limit));
-        match wait.metrics(|now| !now.state.is_leader() || ready(now).is_some(), "a successor").await {
+        match wait
+            .metrics(
+                |now| !now.state.is_leader() || ready(now).is_some(),
+                "a successor",
+            )
+            .await
+        {
             Ok(now) => ready(&now).ok_or_else(|| self.not_leader()),
             Err(_) => Err(ProposeError::Membership(format!(
                 "node {names} does not answer or lags behind, so the leader stays; see 'ipfs-kit cluster status'"
@@ -64,6 +106,8 @@ impl Raft {
 
     fn not_leader(&self) -> ProposeError {
         let status = self.status();
-        ProposeError::NotLeader { leader: status.leader.zip(status.leader_info) }
+        ProposeError::NotLeader {
+            leader: status.leader.zip(status.leader_info),
+        }
     }
 }

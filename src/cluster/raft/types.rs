@@ -53,7 +53,9 @@ impl Serialize for LoggedEntry {
 
 impl<'de> Deserialize<'de> for LoggedEntry {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(LoggedEntry(serde_bytes::ByteBuf::deserialize(from)?.into_vec().into()))
+        Ok(LoggedEntry(
+            serde_bytes::ByteBuf::deserialize(from)?.into_vec().into(),
+        ))
     }
 }
 
@@ -72,13 +74,19 @@ pub(crate) struct MasterNode {
 
 impl MasterNode {
     pub fn info(&self) -> Option<MasterInfo> {
-        self.peer.map(|peer| MasterInfo { peer, addrs: self.addrs.clone() })
+        self.peer.map(|peer| MasterInfo {
+            peer,
+            addrs: self.addrs.clone(),
+        })
     }
 }
 
 impl From<MasterInfo> for MasterNode {
     fn from(info: MasterInfo) -> Self {
-        MasterNode { peer: Some(info.peer), addrs: info.addrs }
+        MasterNode {
+            peer: Some(info.peer),
+            addrs: info.addrs,
+        }
     }
 }
 
@@ -106,11 +114,17 @@ pub(crate) fn encode_entry(entry: &EntryOf) -> Bytes {
     let (kind, body) = match &entry.payload {
         EntryPayload::Blank => (KIND_BLANK, Bytes::new()),
         EntryPayload::Normal(logged) => (KIND_NORMAL, logged.0.clone()),
-        EntryPayload::Membership(membership) => (KIND_MEMBERSHIP, stored::encode(membership).into()),
+        EntryPayload::Membership(membership) => {
+            (KIND_MEMBERSHIP, stored::encode(membership).into())
+        }
     };
     let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
     out.extend_from_slice(&[RECORD_VERSION, kind]);
-    for word in [entry.log_id.leader_id.term, entry.log_id.leader_id.node_id, entry.log_id.index] {
+    for word in [
+        entry.log_id.leader_id.term,
+        entry.log_id.leader_id.node_id,
+        entry.log_id.index,
+    ] {
         out.extend_from_slice(&word.to_be_bytes());
     }
     out.extend_from_slice(&body);
@@ -123,13 +137,19 @@ pub(crate) fn decode_entry(bytes: Bytes) -> Result<EntryOf, RecordError> {
         return Err(RecordError(format!("{} bytes", bytes.len())));
     }
     if bytes[0] != RECORD_VERSION {
-        return Err(RecordError(format!("version {}; use a newer ipfs-kit", bytes[0])));
+        return Err(RecordError(format!(
+            "version {}; use a newer ipfs-kit",
+            bytes[0]
+        )));
     }
     let word = |at: usize| {
         let part: [u8; 8] = std::array::from_fn(|i| bytes[2 + at * 8 + i]);
         u64::from_be_bytes(part)
     };
-    let leader_id = CommittedLeaderId { term: word(0), node_id: word(1) };
+    let leader_id = CommittedLeaderId {
+        term: word(0),
+        node_id: word(1),
+    };
     let body = bytes.slice(HEAD_BYTES..);
     let payload = match bytes[1] {
         KIND_BLANK => EntryPayload::Blank,
@@ -137,7 +157,13 @@ pub(crate) fn decode_entry(bytes: Bytes) -> Result<EntryOf, RecordError> {
         KIND_MEMBERSHIP => EntryPayload::Membership(stored::decode(&body)?),
         kind => return Err(RecordError(format!("kind {kind}"))),
     };
-    Ok(EntryOf { log_id: LogId { leader_id, index: word(2) }, payload })
+    Ok(EntryOf {
+        log_id: LogId {
+            leader_id,
+            index: word(2),
+        },
+        payload,
+    })
 }
 
 /// Reads a small record: a vote, a log id, a membership.

@@ -1,6 +1,8 @@
 //! Sans-IO: the messages of Raft's protocol between masters, except those of `snapshot_messages.rs`.
 
-use openraft::raft::{StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{base::NodeId, cluster::model::Certificate};

@@ -18,14 +18,21 @@ const PAGE: usize = 200;
 const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
 
 /// The caller has passed a read barrier.
-pub async fn answer(link: &Link, raft: &Raft, from: &Certificate, request: RegistryRequest) -> Response {
+pub async fn answer(
+    link: &Link,
+    raft: &Raft,
+    from: &Certificate,
+    request: RegistryRequest,
+) -> Response {
     match request {
         RegistryRequest::Read(after) => read(link, raft, after).await.map(RpcResponse::Registry),
-        RegistryRequest::Append(_) if from.role == Role::Leecher => {
-            Err(refused(Kind::Denied, "a leecher only reads datasets and models"))
-        }
+        RegistryRequest::Append(_) if from.role == Role::Leecher => Err(refused(
+            Kind::Denied,
+            "a leecher only reads datasets and models",
+        )),
         RegistryRequest::Append(append) => {
-            link.propose_as(append.id, Command::Registry(append), LOG_LIMIT).await?;
+            link.propose_as(append.id, Command::Registry(append), LOG_LIMIT)
+                .await?;
             Ok(RpcResponse::Done)
         }
     }
@@ -45,7 +52,10 @@ async fn read(link: &Link, raft: &Raft, after: Position) -> Result<RegistryPage,
     }
 
     Ok(match state.registry_rows(after, PAGE).map_err(storage)? {
-        Some(rows) => RegistryPage::Rows { is_last: rows.len() < PAGE, rows },
+        Some(rows) => RegistryPage::Rows {
+            is_last: rows.len() < PAGE,
+            rows,
+        },
         None => RegistryPage::Diverged,
     })
 }

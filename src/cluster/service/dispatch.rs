@@ -26,7 +26,12 @@ use crate::cluster::tasks::{batch_server, inquiry, server as tasks};
 use crate::net::Stream;
 
 impl Handler for Services {
-    fn answer<'a>(&'a self, from: &'a Certificate, level: u32, request: RpcRequest) -> BoxFuture<'a, Response> {
+    fn answer<'a>(
+        &'a self,
+        from: &'a Certificate,
+        level: u32,
+        request: RpcRequest,
+    ) -> BoxFuture<'a, Response> {
         Box::pin(async move {
             if matches!(request, RpcRequest::Members(MembersRequest::Readmit)) {
                 return readmission::answer(&self.link, from).boxed().await;
@@ -38,33 +43,62 @@ impl Handler for Services {
 
             // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
             let answer = match (request, &self.master) {
-                (RpcRequest::Submit(spec), Some(master)) => tasks::submit(&master.tasks, from, *spec).boxed().await,
+                (RpcRequest::Submit(spec), Some(master)) => {
+                    tasks::submit(&master.tasks, from, *spec).boxed().await
+                }
                 (RpcRequest::Batch(request), Some(master)) => {
-                    batch_server::answer(&master.tasks, from, request).boxed().await
+                    batch_server::answer(&master.tasks, from, request)
+                        .boxed()
+                        .await
                 }
                 (RpcRequest::Run { spec, wait_ms }, Some(master)) => {
-                    tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS)).boxed().await
+                    tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS))
+                        .boxed()
+                        .await
                 }
-                (RpcRequest::ChangePins { cids, add, pool, id }, Some(master)) => {
-                    pins::server::change_pins(&master.pins, from, cids, add, pool, id).boxed().await
+                (
+                    RpcRequest::ChangePins {
+                        cids,
+                        add,
+                        pool,
+                        id,
+                    },
+                    Some(master),
+                ) => {
+                    pins::server::change_pins(&master.pins, from, cids, add, pool, id)
+                        .boxed()
+                        .await
                 }
                 (request, _) => self.as_member(from, level, request).boxed().await,
             };
 
             // This master has asked the leader, and was refused. A released caller would end its own membership.
-            answer.map_err(|error| match error.is_member_removed() && from.peer != self.link.peer {
-                true => ClusterError::NoLeader { reason: format!("{} is no longer a master", self.link.peer) },
-                false => error,
-            })
+            answer.map_err(
+                |error| match error.is_member_removed() && from.peer != self.link.peer {
+                    true => ClusterError::NoLeader {
+                        reason: format!("{} is no longer a master", self.link.peer),
+                    },
+                    false => error,
+                },
+            )
         })
     }
 
-    fn join<'a>(&'a self, peer: PeerId, level: u32, join: JoinRequest, on: &'a mut Stream) -> BoxFuture<'a, Response> {
+    fn join<'a>(
+        &'a self,
+        peer: PeerId,
+        level: u32,
+        join: JoinRequest,
+        on: &'a mut Stream,
+    ) -> BoxFuture<'a, Response> {
         admission::join(&self.link, peer, level, join, on).boxed()
     }
 
     fn propose(&self, requests: Vec<Request>) -> BoxFuture<'_, Result<Vec<Reply>, ProposeError>> {
-        let master = self.master.as_ref().ok_or(ProposeError::NotLeader { leader: None });
+        let master = self
+            .master
+            .as_ref()
+            .ok_or(ProposeError::NotLeader { leader: None });
         Box::pin(async move { master?.tasks.propose(requests).await })
     }
 }
@@ -74,42 +108,71 @@ impl Services {
         let link = &self.link;
 
         // A removed member's certificate stays valid, and only masters have the log that says so.
-        let is_shut_out =
-            self.master.is_none() && from.peer != link.peer && !link.net.filter().admitted().to_content(&from.peer);
-        if is_shut_out && !matches!(request, RpcRequest::Hello { .. } | RpcRequest::Status | RpcRequest::Elected(_)) {
-            return Err(refused(Kind::Offline, format!("{} does not know the caller as a member", link.peer)));
+        let is_shut_out = self.master.is_none()
+            && from.peer != link.peer
+            && !link.net.filter().admitted().to_content(&from.peer);
+        if is_shut_out
+            && !matches!(
+                request,
+                RpcRequest::Hello { .. } | RpcRequest::Status | RpcRequest::Elected(_)
+            )
+        {
+            return Err(refused(
+                Kind::Offline,
+                format!("{} does not know the caller as a member", link.peer),
+            ));
         }
 
         match request {
             RpcRequest::SwitchRole { role, token } => {
                 from.require(Role::Master)?;
-                link.switch_role(manage::checked(link, role, *token)?).await.map(|()| RpcResponse::Done)
+                link.switch_role(manage::checked(link, role, *token)?)
+                    .await
+                    .map(|()| RpcResponse::Done)
             }
             // A master asks the member that runs or ran the task.
-            RpcRequest::Output { task, fence: Some(fence), offset, wait_ms }
-                if from.role == Role::Master && from.peer != link.peer =>
-            {
-                Ok(tasks::own_output(&*self.worker.data, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await)
+            RpcRequest::Output {
+                task,
+                fence: Some(fence),
+                offset,
+                wait_ms,
+            } if from.role == Role::Master && from.peer != link.peer => Ok(tasks::own_output(
+                &*self.worker.data,
+                task,
+                fence,
+                offset,
+                wait_ms.min(MAX_WAIT_MS),
+            )
+            .await),
+            RpcRequest::Meet { peer, addrs } => {
+                introduction::meet(link, &self.meetings, from, peer, addrs)
             }
-            RpcRequest::Meet { peer, addrs } => introduction::meet(link, &self.meetings, from, peer, addrs),
-            RpcRequest::Worker(request) => inquiry::answer(&self.worker, from, request).boxed().await,
-            RpcRequest::Copies(CopiesRequest::Stored(roots)) => {
-                Ok(RpcResponse::Copies(CopiesResponse::Stored(pins::probe::stored(&link.repo, &roots).await)))
+            RpcRequest::Worker(request) => {
+                inquiry::answer(&self.worker, from, request).boxed().await
             }
+            RpcRequest::Copies(CopiesRequest::Stored(roots)) => Ok(RpcResponse::Copies(
+                CopiesResponse::Stored(pins::probe::stored(&link.repo, &roots).await),
+            )),
             RpcRequest::Catalog(request) => {
                 let tracker = self.master.as_ref().map(|master| &*master.pins);
-                pins::catalog::answer(&self.replicator, tracker, from, level, *request).boxed().await
+                pins::catalog::answer(&self.replicator, tracker, from, level, *request)
+                    .boxed()
+                    .await
             }
             RpcRequest::Holds(request) => {
                 let tracker = self.master.as_ref().map(|master| &*master.pins);
-                pins::holds::answer(&self.replicator, tracker, from, *request).boxed().await
+                pins::holds::answer(&self.replicator, tracker, from, *request)
+                    .boxed()
+                    .await
             }
-            RpcRequest::Copies(CopiesRequest::States(pins)) => {
-                Ok(RpcResponse::Copies(CopiesResponse::States(lock(&self.replicator.replicas).states(&pins))))
-            }
+            RpcRequest::Copies(CopiesRequest::States(pins)) => Ok(RpcResponse::Copies(
+                CopiesResponse::States(lock(&self.replicator.replicas).states(&pins)),
+            )),
             RpcRequest::Space(request) => {
                 let tracker = self.master.as_ref().map(|master| &*master.pins);
-                pins::space::answer(&self.replicator, tracker, from, request).boxed().await
+                pins::space::answer(&self.replicator, tracker, from, request)
+                    .boxed()
+                    .await
             }
             RpcRequest::Elected(leader) => {
                 from.require(Role::Master)?;
@@ -119,32 +182,62 @@ impl Services {
             request => match &self.master {
                 Some(master) => self.as_master(master, from, level, request).await,
                 // A master that waits for the switch must not take the old membership for the new one.
-                None if link.switching.is_cancelled() => {
-                    Err(ClusterError::Busy { what: "a member that switches its role" })
-                }
+                None if link.switching.is_cancelled() => Err(ClusterError::Busy {
+                    what: "a member that switches its role",
+                }),
                 None => Ok(link.redirect()),
             },
         }
     }
 
-    async fn as_master(&self, master: &Monitor, from: &Certificate, level: u32, request: RpcRequest) -> Response {
-        let Monitor { link, raft, members, pins, tasks, .. } = master;
+    async fn as_master(
+        &self,
+        master: &Monitor,
+        from: &Certificate,
+        level: u32,
+        request: RpcRequest,
+    ) -> Response {
+        let Monitor {
+            link,
+            raft,
+            members,
+            pins,
+            tasks,
+            ..
+        } = master;
         // Lists have every acknowledged change.
-        if matches!(request, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { group: None, after: None, .. })
-        {
+        if matches!(
+            request,
+            RpcRequest::Tasks { after: None, .. }
+                | RpcRequest::Pins {
+                    group: None,
+                    after: None,
+                    ..
+                }
+        ) {
             link.catch_up(LOG_LIMIT).await?;
         }
-        if matches!(request, RpcRequest::Propose(_) | RpcRequest::TransferLeader { .. }) {
+        if matches!(
+            request,
+            RpcRequest::Propose(_) | RpcRequest::TransferLeader { .. }
+        ) {
             from.require(Role::Master)?;
         }
-        let (leads, wait_ms) = (raft.watch().borrow().is_leader, request.wait_ms().unwrap_or(0).min(MAX_WAIT_MS));
+        let (leads, wait_ms) = (
+            raft.watch().borrow().is_leader,
+            request.wait_ms().unwrap_or(0).min(MAX_WAIT_MS),
+        );
         match request {
-            RpcRequest::Hello { addrs, storage_id } => admission::hello(link, members, from, level, addrs, storage_id),
+            RpcRequest::Hello { addrs, storage_id } => {
+                admission::hello(link, members, from, level, addrs, storage_id)
+            }
             RpcRequest::Propose(requests) => {
                 pins::server::note_forwarded(pins, from.peer, &requests);
                 match tasks.propose(requests).await {
                     Err(ProposeError::NotLeader { .. }) => Ok(link.redirect()),
-                    replies => replies.map(RpcResponse::Replies).map_err(|e| refused(e.kind(), e.to_string())),
+                    replies => replies
+                        .map(RpcResponse::Replies)
+                        .map_err(|e| refused(e.kind(), e.to_string())),
                 }
             }
             RpcRequest::Status => status(master).await,
@@ -152,11 +245,16 @@ impl Services {
                 master.record_outsider(from, peer, outsider)
             }
             RpcRequest::Members(MembersRequest::Wiped) => master.wiped_masters(),
-            RpcRequest::Members(MembersRequest::PrivacyGap(gap)) if leads => Ok(master.privacy_gaps.record(from, &gap)),
+            RpcRequest::Members(MembersRequest::PrivacyGap(gap)) if leads => {
+                Ok(master.privacy_gaps.record(from, &gap))
+            }
             RpcRequest::Members(MembersRequest::PrivacyGap(_)) => Ok(link.redirect()),
             RpcRequest::Members(request) => {
-                let (copies, _) = crate::cluster::settings::placement(raft.state()).map_err(storage)?;
-                facts::answer(link, from, request, copies.target).boxed().await
+                let (copies, _) =
+                    crate::cluster::settings::placement(raft.state()).map_err(storage)?;
+                facts::answer(link, from, request, copies.target)
+                    .boxed()
+                    .await
             }
             RpcRequest::Level => Ok(RpcResponse::Level(raft.state().level().map_err(storage)?)),
             // The calling master takes this one for the leader: redirect it instead of calling a third master.
@@ -165,42 +263,69 @@ impl Services {
             {
                 Ok(link.redirect())
             }
-            RpcRequest::Task(task) => Ok(RpcResponse::Task(tasks::record(tasks, task).await?.map(Box::new))),
+            RpcRequest::Task(task) => Ok(RpcResponse::Task(
+                tasks::record(tasks, task).await?.map(Box::new),
+            )),
             RpcRequest::Outcome { task, .. } => tasks::outcome(tasks, task, wait_ms).await,
             RpcRequest::Waits(task) => tasks::waits(tasks, task).await,
             RpcRequest::Tasks { state, after } => tasks::page(tasks, state, after),
             RpcRequest::Cancel(task) => tasks::cancel(tasks, from, task).await,
-            RpcRequest::TaskChange { task, after, .. } => {
-                Ok(RpcResponse::Task(Some(Box::new(tasks::changed(tasks, task, after, wait_ms).await?))))
-            }
-            RpcRequest::Output { task, fence, offset, .. } => tasks::output(tasks, task, fence, offset, wait_ms).await,
+            RpcRequest::TaskChange { task, after, .. } => Ok(RpcResponse::Task(Some(Box::new(
+                tasks::changed(tasks, task, after, wait_ms).await?,
+            )))),
+            RpcRequest::Output {
+                task,
+                fence,
+                offset,
+                ..
+            } => tasks::output(tasks, task, fence, offset, wait_ms).await,
             RpcRequest::Leave => match from.node {
                 Some(node) => manage::remove(link, node).await.map(|()| RpcResponse::Done),
                 None if link.net.filter().is_private() => {
-                    leechers::set_removed(link, &from.peer, true).await.map(|()| RpcResponse::Done)
+                    leechers::set_removed(link, &from.peer, true)
+                        .await
+                        .map(|()| RpcResponse::Done)
                 }
                 None => Ok(RpcResponse::Done),
             },
-            RpcRequest::Introduce { peer, addrs } => introduction::introduce(link, from, peer, addrs).await,
-            RpcRequest::Pins { group: Some(group), since, after } => {
-                pins::shares::page(pins, from, level, group, since, after).await
+            RpcRequest::Introduce { peer, addrs } => {
+                introduction::introduce(link, from, peer, addrs).await
             }
-            RpcRequest::Pins { group: None, since, after } => {
-                pins::server::all_pins(pins, since, after).map(RpcResponse::Pins)
-            }
+            RpcRequest::Pins {
+                group: Some(group),
+                since,
+                after,
+            } => pins::shares::page(pins, from, level, group, since, after).await,
+            RpcRequest::Pins {
+                group: None,
+                since,
+                after,
+            } => pins::server::all_pins(pins, since, after).map(RpcResponse::Pins),
 
             // The rest is for the leader.
             _ if !leads => Ok(link.redirect()),
-            RpcRequest::TransferLeader { to } => manage::transfer_leader(link, to).await.map(|()| RpcResponse::Done),
-            RpcRequest::MemberValues { known, .. } => members::answer(&self.values, known, wait_ms).await,
-            RpcRequest::Alerts => Ok(master.open_alerts().await.map_or_else(|| link.redirect(), RpcResponse::Alerts)),
+            RpcRequest::TransferLeader { to } => manage::transfer_leader(link, to)
+                .await
+                .map(|()| RpcResponse::Done),
+            RpcRequest::MemberValues { known, .. } => {
+                members::answer(&self.values, known, wait_ms).await
+            }
+            RpcRequest::Alerts => Ok(master
+                .open_alerts()
+                .await
+                .map_or_else(|| link.redirect(), RpcResponse::Alerts)),
             RpcRequest::Resources => Ok(RpcResponse::Resources(
-                pins.progress.resources(&raft.state().members().map_err(storage)?, boot_ms()),
+                pins.progress
+                    .resources(&raft.state().members().map_err(storage)?, boot_ms()),
             )),
             RpcRequest::Explain(task) => tasks::explain(tasks, task).await,
             RpcRequest::Stopping => tasks::stopping(tasks, from).await,
-            RpcRequest::Copies(CopiesRequest::TierProblem(problem)) => Ok(master.tiers.record(from, &problem)),
-            RpcRequest::Replicas { report, .. } => pins::server::replicas(pins, from, level, *report, wait_ms).await,
+            RpcRequest::Copies(CopiesRequest::TierProblem(problem)) => {
+                Ok(master.tiers.record(from, &problem))
+            }
+            RpcRequest::Replicas { report, .. } => {
+                pins::server::replicas(pins, from, level, *report, wait_ms).await
+            }
             RpcRequest::RetryPins => {
                 pins.progress.retry();
                 Ok(RpcResponse::Done)
@@ -208,25 +333,41 @@ impl Services {
 
             // The rest needs every change: another master may lead by now, or this one may not have applied them yet.
             _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
-            RpcRequest::Settings => Ok(RpcResponse::Settings(raft.state().strings().map_err(storage)?)),
-            RpcRequest::Rows { prefix, from } => tables::answer(raft.state(), &prefix, &from).map_err(storage),
+            RpcRequest::Settings => Ok(RpcResponse::Settings(
+                raft.state().strings().map_err(storage)?,
+            )),
+            RpcRequest::Rows { prefix, from } => {
+                tables::answer(raft.state(), &prefix, &from).map_err(storage)
+            }
             RpcRequest::Registry(request) => {
                 if matches!(&request, RegistryRequest::Append(append) if !append.hold.is_empty()) {
                     pins::server::note_origin(pins, from.peer);
                 }
                 registry::answer(link, raft, from, request).boxed().await
             }
-            RpcRequest::Copies(CopiesRequest::Needed(ids)) => pins::shares::answer_needed(pins, &ids),
+            RpcRequest::Copies(CopiesRequest::Needed(ids)) => {
+                pins::shares::answer_needed(pins, &ids)
+            }
             RpcRequest::PinStatus(cid) => pins::status::pin_status(pins, cid).await,
-            RpcRequest::Rollout(request) => pins::rollout::answer(pins, from, request).boxed().await,
+            RpcRequest::Rollout(request) => {
+                pins::rollout::answer(pins, from, request).boxed().await
+            }
             RpcRequest::CopiesElsewhere(node) => {
-                pins::rollout::check_not_only_source(pins, node).boxed().await?;
+                pins::rollout::check_not_only_source(pins, node)
+                    .boxed()
+                    .await?;
                 pins::server::check_copies_elsewhere(pins, node)
             }
-            RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
-            RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {
-                pins::census::list(pins, state, leaving, after).await.map(RpcResponse::Copies)
+            RpcRequest::Jobs { request, .. } => {
+                self.jobs.answer(from, request).await.map(RpcResponse::Jobs)
             }
+            RpcRequest::Copies(CopiesRequest::List {
+                state,
+                leaving,
+                after,
+            }) => pins::census::list(pins, state, leaving, after)
+                .await
+                .map(RpcResponse::Copies),
             _ => Err(unexpected(from.peer)),
         }
     }

@@ -58,16 +58,31 @@ pub struct Services {
 }
 
 impl Services {
-    pub fn new(parts: &Dependencies, own: Arc<Link>, leader_task: mpsc::Sender<LeaderMsg>) -> Arc<Self> {
+    pub fn new(
+        parts: &Dependencies,
+        own: Arc<Link>,
+        leader_task: mpsc::Sender<LeaderMsg>,
+    ) -> Arc<Self> {
         let (link, data) = (|| own.clone(), || parts.data.clone());
         let master = own.master.as_ref().map(|master| {
             let raft = || master.raft.clone();
             let (members, (progress, task_changes, task_ends, alerts)) =
                 (Arc::new(Members::new(link(), raft())), Default::default());
-            let pins = Arc::new(PinTracker { link: link(), raft: raft(), members: members.clone(), progress });
+            let pins = Arc::new(PinTracker {
+                link: link(),
+                raft: raft(),
+                members: members.clone(),
+                progress,
+            });
             let groups = pins.progress.groups();
             let placed_on = Arc::new(move |pin: &PinId| {
-                Vec::from_iter(groups.borrow().holders_of(pin).iter().map(|(node, _)| *node))
+                Vec::from_iter(
+                    groups
+                        .borrow()
+                        .holders_of(pin)
+                        .iter()
+                        .map(|(node, _)| *node),
+                )
             });
             let tasks = TaskServer {
                 link: link(),
@@ -96,22 +111,40 @@ impl Services {
         let services = Arc::new(Services {
             link: link(),
             roster: Arc::new(RosterFeed::new(link())),
-            values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
-            replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
+            values: Arc::new(ValueFeed {
+                link: link(),
+                adopted: parts.member_values.clone(),
+                logged,
+            }),
+            replicator: Arc::new(Replicator {
+                link: link(),
+                data: data(),
+                replicas,
+            }),
             submitter: Arc::new(Submitter::new(link(), server.clone())),
-            worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
+            worker: Arc::new(Worker {
+                link: link(),
+                data: data(),
+                server,
+                stopping,
+                tasks_returned,
+            }),
             master,
             leaving: AtomicBool::new(false),
             jobs: Default::default(),
             meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
         });
-        own.handler.get_or_init(|| Arc::<Services>::downgrade(&services));
+        own.handler
+            .get_or_init(|| Arc::<Services>::downgrade(&services));
         services
     }
 }
 
 /// Creates the cluster key and the founder's membership file.
-pub(crate) async fn found(parts: &Dependencies, timing: Timing) -> Result<MemberFile, ClusterError> {
+pub(crate) async fn found(
+    parts: &Dependencies,
+    timing: Timing,
+) -> Result<MemberFile, ClusterError> {
     // Reuse the key of an interrupted founding.
     let key = match member_file::load_key(parts.repo.dir())? {
         Some(key) => key,
@@ -123,8 +156,16 @@ pub(crate) async fn found(parts: &Dependencies, timing: Timing) -> Result<Member
     };
     member_file::save_key(parts.repo.dir(), &key)?;
     let peer_key = parts.repo.keypair().public();
-    let subject = Subject { peer_key, node: Some(FOUNDER), role: Role::Master, epoch: FIRST_EPOCH };
-    let me = MasterInfo { peer: parts.net.local_peer(), addrs: parts.net.peers().announce_addrs() };
+    let subject = Subject {
+        peer_key,
+        node: Some(FOUNDER),
+        role: Role::Master,
+        epoch: FIRST_EPOCH,
+    };
+    let me = MasterInfo {
+        peer: parts.net.local_peer(),
+        addrs: parts.net.peers().announce_addrs(),
+    };
     let mut file = MemberFile::new(key.certify(subject, parts.clock.own_ms()), vec![me]);
     file.timing = Some(timing);
     member_file::save(parts.repo.dir(), &file)?;
@@ -133,44 +174,87 @@ pub(crate) async fn found(parts: &Dependencies, timing: Timing) -> Result<Member
 
 /// Starts the services of a member's role. On masters it returns when Raft runs; the founder also proposes the founding
 /// command if the log does not have it.
-pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<Services>, ClusterError> {
+pub(crate) async fn start(
+    parts: &Dependencies,
+    file: MemberFile,
+) -> Result<Arc<Services>, ClusterError> {
     let tasks = parts.tasks.child();
     let (me, others) = (parts.net.local_peer(), file.masters.iter().map(|m| m.peer));
-    parts.clock.begin(file.role == Role::Master, others.filter(|peer| *peer != me));
+    parts
+        .clock
+        .begin(file.role == Role::Master, others.filter(|peer| *peer != me));
     let asked = (file.role == Role::Master).then(|| clock::accept(&parts.net));
-    let master = if asked.is_some() { Some(start_raft(parts, &file, &tasks).await?) } else { None };
+    let master = if asked.is_some() {
+        Some(start_raft(parts, &file, &tasks).await?)
+    } else {
+        None
+    };
     let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
-    let services = Services::new(parts, Link::new(parts, tasks.clone(), file, master), leader_task);
-    let Services { link, roster, values, replicator, submitter, worker, master, .. } = &*services;
+    let services = Services::new(
+        parts,
+        Link::new(parts, tasks.clone(), file, master),
+        leader_task,
+    );
+    let Services {
+        link,
+        roster,
+        values,
+        replicator,
+        submitter,
+        worker,
+        master,
+        ..
+    } = &*services;
     tasks.spawn("cluster rpc server", server::run(link.clone()));
-    tasks.spawn("cluster connections", connections::dial_masters(link.clone()));
+    tasks.spawn(
+        "cluster connections",
+        connections::dial_masters(link.clone()),
+    );
     tasks.spawn("clock comparison", clock::compare(link.clone()));
     tasks.spawn("roster", privacy::follower::run(roster.clone()));
     submitter.start();
     tasks.spawn("task specs", intake::specs(submitter.clone()));
     tasks.spawn("task receipts", intake::receipts(submitter.clone()));
     if let Some((master, asked)) = master.as_ref().zip(asked) {
-        tasks.spawn("leader", leader::run(master.tasks.clone(), submitter.clone(), inbox));
+        tasks.spawn(
+            "leader",
+            leader::run(master.tasks.clone(), submitter.clone(), inbox),
+        );
         tasks.spawn("duties of the leader", lead(master.clone(), roster.clone()));
         tasks.spawn("roster server", privacy::server::run(roster.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
-        tasks.spawn("placement of pins", pins::groups::follower::follow_log(master.pins.clone()));
+        tasks.spawn(
+            "placement of pins",
+            pins::groups::follower::follow_log(master.pins.clone()),
+        );
         tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
         tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
-        tasks.spawn("changes of tasks", super::tasks::server::follow_log(master.tasks.clone()));
+        tasks.spawn(
+            "changes of tasks",
+            super::tasks::server::follow_log(master.tasks.clone()),
+        );
         tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
         tasks.spawn("sessions", session::server::run(master.tasks.clone()));
         tasks.spawn("relay server", relay::serve(link.clone()));
         tasks.spawn("clock server", clock::serve(link.clone(), asked));
-        tasks.spawn("masters' addresses", connections::save_addresses(link.clone()));
+        tasks.spawn(
+            "masters' addresses",
+            connections::save_addresses(link.clone()),
+        );
         if let Err(e) = found_log(link).await {
             tasks.stop();
             return Err(e);
         }
-        tasks.spawn("announcement of elections", elections::announce(link.clone()));
+        tasks.spawn(
+            "announcement of elections",
+            elections::announce(link.clone()),
+        );
         tasks.spawn("master heartbeats", connections::heartbeats(link.clone()));
-        tasks.spawn("announcement of this master", discovery::announce(link.clone()));
+        tasks.spawn(
+            "announcement of this master",
+            discovery::announce(link.clone()),
+        );
     } else {
         tasks.spawn("membership refresh", connections::refresh(link.clone()));
         tasks.spawn("inquiry after elections", elections::inquire(link.clone()));
@@ -185,7 +269,10 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
         tasks.spawn("gaps in privacy", roster.clone().report_gaps());
         tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
-        tasks.spawn("problems of tiers", super::health::tiers::report(link.clone()));
+        tasks.spawn(
+            "problems of tiers",
+            super::health::tiers::report(link.clone()),
+        );
     }
     tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
     Ok(services)
@@ -195,62 +282,104 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
 async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
     let mut leads = master.raft.watch_leads();
     while leads.wait_for(|leads| *leads).await.is_ok() {
-        tracing::info!(term = master.raft.status().term, "this master is now the leader");
+        tracing::info!(
+            term = master.raft.status().term,
+            "this master is now the leader"
+        );
         let duties = async {
             // Entries that earlier leaders committed must be applied here before this one decides anything.
             while master.raft.read_barrier().await.is_err() {
                 tokio::time::sleep(TICK).await;
             }
-            let evicting = async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
+            let evicting =
+                async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
             let listing = privacy::leader::run(&roster, &master.raft);
             let placing = futures::future::join(master.pins.lead(), master.pins.tend_parts());
             tokio::join!(biased; master.members.lead(), placing, master.watch_alerts(), evicting, listing);
         };
-        alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
+        alongside(
+            async { drop(leads.wait_for(|leads| !leads).await) },
+            Some(duties),
+        )
+        .await;
         *master.members.heard() = Default::default();
         master.publish(None);
         tracing::info!("this master is no longer the leader");
     }
 }
 
-async fn start_raft(parts: &Dependencies, file: &MemberFile, tasks: &Tasks) -> Result<Master, ClusterError> {
+async fn start_raft(
+    parts: &Dependencies,
+    file: &MemberFile,
+    tasks: &Tasks,
+) -> Result<Master, ClusterError> {
     let damaged = |reason: &str| ClusterError::Membership {
         path: parts.repo.dir().join("cluster").display().to_string(),
         reason: reason.into(),
     };
-    let key =
-        member_file::load_key(parts.repo.dir())?.ok_or_else(|| damaged("the repo of a master holds no cluster key"))?;
+    let key = member_file::load_key(parts.repo.dir())?
+        .ok_or_else(|| damaged("the repo of a master holds no cluster key"))?;
     if key.id() != file.cluster {
         return Err(damaged("the cluster key is another cluster's"));
     }
-    let node = file.node.ok_or_else(|| damaged("a master's membership has no node id"))?;
+    let node = file
+        .node
+        .ok_or_else(|| damaged("a master's membership has no node id"))?;
     let net = &parts.net;
     let options = RaftOptions {
         node,
         repo: parts.repo.clone(),
-        link: Arc::new(NetLink::new(net.streams().clone(), net.peers().clone(), tasks)),
+        link: Arc::new(NetLink::new(
+            net.streams().clone(),
+            net.peers().clone(),
+            tasks,
+        )),
         timing: file.timing.unwrap_or(parts.timing),
         snapshots: SnapshotPolicy::default(),
-        authorise: Arc::new(CertifiedMasters { cluster: file.cluster, certificate: file.certificate.clone() }),
+        authorise: Arc::new(CertifiedMasters {
+            cluster: file.cluster,
+            certificate: file.certificate.clone(),
+        }),
     };
-    Ok(Master { key, raft: Raft::start_by(parts.clock.clone(), options, tasks).await? })
+    Ok(Master {
+        key,
+        raft: Raft::start_by(parts.clock.clone(), options, tasks).await?,
+    })
 }
 
 /// Initialises the founder's log with the founding command; does nothing on other masters or when that is done.
 async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
     let side = link.master("found a cluster")?;
     let founded = side.raft.state().cluster();
-    let founded = founded.map_err(|e| ClusterError::Storage { kind: e.kind(), message: e.to_string() })?;
+    let founded = founded.map_err(|e| ClusterError::Storage {
+        kind: e.kind(),
+        message: e.to_string(),
+    })?;
     if link.node != Some(FOUNDER) || founded.is_some() {
         return Ok(());
     }
-    let me = MasterInfo { peer: link.peer, addrs: link.own_addrs() };
+    let me = MasterInfo {
+        peer: link.peer,
+        addrs: link.own_addrs(),
+    };
     if let Err(e) = side.raft.initialize(me).await {
         // An interrupted founding has initialised it already.
         tracing::debug!("raft was not initialised: {e}");
     }
     let storage_id = link.repo.storage_id();
-    let founder = MemberInfo { peer: link.peer, storage_id, role: Role::Master, addrs: link.own_addrs() };
-    link.propose_one(Command::Found { cluster: link.cluster, founder }, FOUND_LIMIT).await?;
+    let founder = MemberInfo {
+        peer: link.peer,
+        storage_id,
+        role: Role::Master,
+        addrs: link.own_addrs(),
+    };
+    link.propose_one(
+        Command::Found {
+            cluster: link.cluster,
+            founder,
+        },
+        FOUND_LIMIT,
+    )
+    .await?;
     adopt_founders(link, side.raft.state()).await
 }

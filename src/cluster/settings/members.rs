@@ -27,12 +27,16 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the log on a master.
 pub async fn follow_log(feed: Arc<ValueFeed>) {
-    let Some(side) = &feed.link.master else { return };
+    let Some(side) = &feed.link.master else {
+        return;
+    };
     let mut events = side.raft.events();
     loop {
         match values(side.raft.state()) {
             Ok(values) => drop(feed.logged.send_replace(Some(values))),
-            Err(e) => return tracing::error!(kind = ?e.kind(), "the cluster's settings cannot be read: {e}"),
+            Err(e) => {
+                return tracing::error!(kind = ?e.kind(), "the cluster's settings cannot be read: {e}");
+            }
         }
         if !changed(&mut events).await {
             return;
@@ -54,9 +58,17 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
 
 /// The leader's answer to a member that knows the revision `known`: the values once it differs, or after `wait_ms`,
 /// because a restored cluster counts its revisions again.
-pub async fn answer(feed: &ValueFeed, known: Option<u64>, wait_ms: u32) -> Result<RpcResponse, ClusterError> {
+pub async fn answer(
+    feed: &ValueFeed,
+    known: Option<u64>,
+    wait_ms: u32,
+) -> Result<RpcResponse, ClusterError> {
     let mut values = feed.logged.subscribe();
-    let new = values.wait_for(|values| values.as_ref().is_some_and(|values| Some(values.revision) != known));
+    let new = values.wait_for(|values| {
+        values
+            .as_ref()
+            .is_some_and(|values| Some(values.revision) != known)
+    });
     let mut leads = feed.link.master("serve settings")?.raft.watch_leads();
     let new = tokio::select! {
         biased;
@@ -64,7 +76,9 @@ pub async fn answer(feed: &ValueFeed, known: Option<u64>, wait_ms: u32) -> Resul
         lost = leads.wait_for(|leads| !leads) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
         () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => feed.logged.borrow().clone(),
     };
-    Ok(new.map_or(RpcResponse::Done, |values| RpcResponse::MemberValues(Box::new(values))))
+    Ok(new.map_or(RpcResponse::Done, |values| {
+        RpcResponse::MemberValues(Box::new(values))
+    }))
 }
 
 /// Keeps this member's values those of the cluster.
@@ -74,7 +88,10 @@ pub async fn follow(feed: Arc<ValueFeed>) {
     loop {
         let wait_ms = if leecher { 0 } else { WAIT_MS };
         let request = RpcRequest::MemberValues { known, wait_ms };
-        let asked = feed.link.call_leader(request, Duration::from_millis(wait_ms.into()) + CALL_LIMIT).await;
+        let asked = feed
+            .link
+            .call_leader(request, Duration::from_millis(wait_ms.into()) + CALL_LIMIT)
+            .await;
         let pause = match asked {
             Ok(RpcResponse::MemberValues(values)) => {
                 known = Some(values.revision);
@@ -93,8 +110,14 @@ pub async fn follow(feed: Arc<ValueFeed>) {
 
 fn values(state: &State) -> Result<MemberValues, StateError> {
     let document = read(state)?;
-    let of_members = document.values.into_iter().filter(|(name, _)| !own_keys().any(|key| key.name == name));
-    Ok(MemberValues { revision: document.revision, values: of_members.collect() })
+    let of_members = document
+        .values
+        .into_iter()
+        .filter(|(name, _)| !own_keys().any(|key| key.name == name));
+    Ok(MemberValues {
+        revision: document.revision,
+        values: of_members.collect(),
+    })
 }
 
 fn adopt(feed: &ValueFeed, values: MemberValues) {
@@ -116,14 +139,23 @@ mod tests {
     #[test]
     fn values_are_kept_in_the_repo() {
         let repo = tempfile::tempdir().unwrap();
-        assert_eq!(MemberValues::load(repo.path()).unwrap(), MemberValues::default());
-        let values = MemberValues { revision: 7, values: [("network.upload".into(), (1 << 20, 3))].into() };
+        assert_eq!(
+            MemberValues::load(repo.path()).unwrap(),
+            MemberValues::default()
+        );
+        let values = MemberValues {
+            revision: 7,
+            values: [("network.upload".into(), (1 << 20, 3))].into(),
+        };
         values.save(repo.path()).unwrap();
         assert_eq!(MemberValues::load(repo.path()).unwrap(), values);
         std::fs::write(MemberValues::path(repo.path()), "{\"revision\": ").unwrap();
         let damaged = MemberValues::load(repo.path()).unwrap_err();
         assert!(damaged.to_string().contains("settings.json"), "{damaged}");
         member_file::remove(repo.path()).unwrap();
-        assert!(!MemberValues::path(repo.path()).exists(), "they end with the membership");
+        assert!(
+            !MemberValues::path(repo.path()).exists(),
+            "they end with the membership"
+        );
     }
 }

@@ -146,8 +146,13 @@ pub(crate) fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
 }
 
 fn retention(name: &str, text: &str) -> Result<u64, String> {
-    let span = read_duration(text).filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 3650 * DAY_SECONDS);
-    let wrong = || format!("{name} is a duration in whole seconds from 0 to 3650d, such as 12h or 30d, not '{text}'");
+    let span = read_duration(text)
+        .filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 3650 * DAY_SECONDS);
+    let wrong = || {
+        format!(
+            "{name} is a duration in whole seconds from 0 to 3650d, such as 12h or 30d, not '{text}'"
+        )
+    };
     span.map(|span| span.as_secs()).ok_or_else(wrong)
 }
 
@@ -156,8 +161,13 @@ fn quota(name: &str, text: &str) -> Result<u64, String> {
 }
 
 fn seconds(name: &str, text: &str) -> Result<u64, String> {
-    let span = read_duration(text).filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 30 * 24 * 3600);
-    let wrong = || format!("{name} is a duration in whole seconds from 0 to 30d, such as 10s or 5m, not '{text}'");
+    let span = read_duration(text)
+        .filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 30 * 24 * 3600);
+    let wrong = || {
+        format!(
+            "{name} is a duration in whole seconds from 0 to 30d, such as 10s or 5m, not '{text}'"
+        )
+    };
     span.map(|span| span.as_secs()).ok_or_else(wrong)
 }
 
@@ -187,8 +197,16 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
     }
     let number = match key.allowed {
         Allowed::Range(least, most) => {
-            let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-            let wrong = || format!("{} is a whole number from {least} to {most}, not '{text}'", key.name);
+            let number = text
+                .parse()
+                .ok()
+                .filter(|number| (least..=most).contains(number));
+            let wrong = || {
+                format!(
+                    "{} is a whole number from {least} to {most}, not '{text}'",
+                    key.name
+                )
+            };
             number.ok_or_else(wrong)
         }
         Allowed::Read(read) => read(key.name, text),
@@ -198,15 +216,26 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
 
 /// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but read as seconds.
 fn spelling(key: &ClusterKey, value: Option<u64>) -> String {
-    let Some(value) = value else { return "default".into() };
-    let texts = [value.to_string(), format!("{}s", value / 1_000), format!("{value}ms"), (value > 0).to_string()];
-    let found = texts.iter().find(|text| number(key, text).is_ok_and(|read| read == Some(value)));
+    let Some(value) = value else {
+        return "default".into();
+    };
+    let texts = [
+        value.to_string(),
+        format!("{}s", value / 1_000),
+        format!("{value}ms"),
+        (value > 0).to_string(),
+    ];
+    let found = texts
+        .iter()
+        .find(|text| number(key, text).is_ok_and(|read| read == Some(value)));
     found.unwrap_or(&texts[0]).clone()
 }
 
 /// The value of a setting, or its default.
 fn value(document: &Document, name: &str) -> u64 {
-    let default = own_keys().find(|key| key.name == name).map_or(0, |key| key.default);
+    let default = own_keys()
+        .find(|key| key.name == name)
+        .map_or(0, |key| key.default);
     document.value(name).unwrap_or(default)
 }
 
@@ -283,8 +312,20 @@ pub struct ClusterSetting {
 impl ClusterSetting {
     pub(crate) fn of(key: &'static ClusterKey, document: &Document) -> Self {
         let revision = document.values.get(key.name).map(|(_, revision)| *revision);
-        let ClusterKey { name, default, guarded, about, .. } = *key;
-        ClusterSetting { name, value: document.value(name).unwrap_or(default), revision, guarded, about }
+        let ClusterKey {
+            name,
+            default,
+            guarded,
+            about,
+            ..
+        } = *key;
+        ClusterSetting {
+            name,
+            value: document.value(name).unwrap_or(default),
+            revision,
+            guarded,
+            about,
+        }
     }
 }
 
@@ -310,7 +351,9 @@ pub(crate) fn set(
     author: Author,
 ) -> Result<(), ClusterError> {
     let guarded = |name: &String| key(data, name).is_ok_and(|key| key.guarded);
-    let changes = values.iter().find(|(name, value)| guarded(name) && document.value(name) != **value);
+    let changes = values
+        .iter()
+        .find(|(name, value)| guarded(name) && document.value(name) != **value);
     if let (Some((name, value)), true) = (changes, masters.len() > 1) {
         let value = spelling(key(data, name)?, *value);
         let why = format!(
@@ -329,9 +372,14 @@ pub(crate) fn unknown_proposal(id: u64) -> ClusterError {
 
 /// The settings with their history, from the leader.
 pub(super) async fn fetch(link: &Link) -> Result<Document, ClusterError> {
-    let mut document = link.row::<Settings>("", REQUEST_TIMEOUT).await?.unwrap_or_default();
+    let mut document = link
+        .row::<Settings>("", REQUEST_TIMEOUT)
+        .await?
+        .unwrap_or_default();
     let history = link.rows::<History>(REQUEST_TIMEOUT).await?.into_values();
-    document.changes = history.filter(|change| change.revision <= document.revision).collect();
+    document.changes = history
+        .filter(|change| change.revision <= document.revision)
+        .collect();
     document.expire_proposals(link.clock.now_ms());
     Ok(document)
 }
@@ -344,17 +392,34 @@ pub(super) async fn change<T>(
     let side = link.master("change the cluster's settings")?;
     link.catch_up(REQUEST_TIMEOUT).await?;
     let members = side.raft.state().members().map_err(storage)?;
-    let masters = members.iter().filter(|member| member.role == Role::Master).map(|member| member.node).collect();
+    let masters = members
+        .iter()
+        .filter(|member| member.role == Role::Master)
+        .map(|member| member.node)
+        .collect();
     let node = link.node.ok_or(ClusterError::NotMember)?;
     let updating = link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, writes| {
         let document = row.get_or_insert_default();
         document.expire_proposals(link.clock.now_ms());
         let before = Policy::of(document);
-        let done = edit(document, &masters, Author { node, time_ms: link.clock.now_ms() })?;
+        let done = edit(
+            document,
+            &masters,
+            Author {
+                node,
+                time_ms: link.clock.now_ms(),
+            },
+        )?;
         privacy::review(link, side.raft.state(), before, document)?;
         for change in document.changes.drain(..) {
-            writes.push(History::write(&History::key(change.revision), Some(&change)));
-            writes.push(History::write(&History::key(change.revision.saturating_sub(MAX_HISTORY)), None));
+            writes.push(History::write(
+                &History::key(change.revision),
+                Some(&change),
+            ));
+            writes.push(History::write(
+                &History::key(change.revision.saturating_sub(MAX_HISTORY)),
+                None,
+            ));
         }
         check(document).map(|()| (done, Policy::of(document)))
     });
@@ -363,6 +428,12 @@ pub(super) async fn change<T>(
     // The caller's next command may add content.
     let mut filter = link.net.filter().watch();
     let in_force = filter.wait_for(|now| policy.applied_to(now.privacy) == now.privacy);
-    let late = |_| ClusterError::Timeout { what: "the saved setting to take effect".into(), limit: REQUEST_TIMEOUT };
-    tokio::time::timeout(REQUEST_TIMEOUT, in_force).await.map(|_| done).map_err(late)
+    let late = |_| ClusterError::Timeout {
+        what: "the saved setting to take effect".into(),
+        limit: REQUEST_TIMEOUT,
+    };
+    tokio::time::timeout(REQUEST_TIMEOUT, in_force)
+        .await
+        .map(|_| done)
+        .map_err(late)
 }

@@ -38,7 +38,10 @@ pub struct Policy {
 impl Policy {
     pub fn of(document: &Document) -> Policy {
         let flag = |name| document.value(name).map(|value| value > 0);
-        Policy { private: flag(PRIVATE), private_topics: flag(PRIVATE_TOPICS) }
+        Policy {
+            private: flag(PRIVATE),
+            private_topics: flag(PRIVATE_TOPICS),
+        }
     }
 
     pub fn read(state: &State) -> Result<Policy, StateError> {
@@ -52,9 +55,14 @@ impl Policy {
             return Ok(());
         }
 
-        let name = if before == Privacy::Private { PRIVATE } else { PRIVATE_TOPICS };
-        let why =
-            format!("this rollback would open the cluster to every peer; if you want that, first set {name} false");
+        let name = if before == Privacy::Private {
+            PRIVATE
+        } else {
+            PRIVATE_TOPICS
+        };
+        let why = format!(
+            "this rollback would open the cluster to every peer; if you want that, first set {name} false"
+        );
         Err(refused(Kind::Conflict, why))
     }
 
@@ -71,11 +79,22 @@ impl Policy {
 }
 
 /// Completes a change of settings, or refuses one that members could not enforce.
-pub(super) fn review(link: &Link, state: &State, before: Policy, document: &mut Document) -> Result<(), ClusterError> {
+pub(super) fn review(
+    link: &Link,
+    state: &State,
+    before: Policy,
+    document: &mut Document,
+) -> Result<(), ClusterError> {
     // A return to the default has to open the members too.
-    for (name, value) in [(PRIVATE, before.private), (PRIVATE_TOPICS, before.private_topics)] {
+    for (name, value) in [
+        (PRIVATE, before.private),
+        (PRIVATE_TOPICS, before.private_topics),
+    ] {
         if value.is_some() {
-            document.values.entry(name.into()).or_insert((0, document.revision));
+            document
+                .values
+                .entry(name.into())
+                .or_insert((0, document.revision));
         }
     }
 
@@ -87,11 +106,19 @@ pub(super) fn review(link: &Link, state: &State, before: Policy, document: &mut 
         return Err(refused(Kind::Conflict, why));
     }
     let admitted = link.net.filter().admitted();
-    let outdated = link.outdated_peers().into_iter().filter(|peer| admitted.peers.contains(peer));
-    let named = outdated.take(MAX_NAMED).map(|peer| peer.to_string()).collect::<Vec<_>>().join(", ");
+    let outdated = link
+        .outdated_peers()
+        .into_iter()
+        .filter(|peer| admitted.peers.contains(peer));
+    let named = outdated
+        .take(MAX_NAMED)
+        .map(|peer| peer.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
     if !named.is_empty() {
-        let why =
-            format!("upgrade or remove these workers or leechers first, whose release serves every peer: {named}");
+        let why = format!(
+            "upgrade or remove these workers or leechers first, whose release serves every peer: {named}"
+        );
         return Err(refused(Kind::Conflict, why));
     }
     Ok(())
@@ -103,7 +130,10 @@ pub async fn adopt_founders(link: &Link, state: &State) -> Result<(), ClusterErr
     let own = link.net.filter().privacy();
     let policy = Policy::read(state).map_err(storage)?;
     let members = state.members().map_err(storage)?;
-    let masters = members.iter().filter(|member| member.role == Role::Master).count();
+    let masters = members
+        .iter()
+        .filter(|member| member.role == Role::Master)
+        .count();
     if masters != 1 || policy.applied_to(own) == policy.applied_to(Privacy::Open) {
         return Ok(());
     }
@@ -129,9 +159,15 @@ mod tests {
             assert_eq!(Policy::default().applied_to(privacy), privacy);
         }
 
-        let older_backup = Policy { private: None, private_topics: Some(true) };
+        let older_backup = Policy {
+            private: None,
+            private_topics: Some(true),
+        };
         assert_eq!(older_backup.applied_to(Privacy::Private), Privacy::Private);
-        let opened = Policy { private: Some(false), ..older_backup };
+        let opened = Policy {
+            private: Some(false),
+            ..older_backup
+        };
         assert_eq!(opened.applied_to(Privacy::Private), Privacy::Topics);
     }
 }

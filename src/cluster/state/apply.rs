@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{
     MAX_SETTINGS, ROWS_LEVEL,
-    command::{Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request},
+    command::{
+        Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request,
+    },
     dedup,
     error::StateError,
     reader::{self, get},
@@ -48,14 +50,27 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
     if index > MAX_INDEX {
         return Err(StateError::IndexOverflow(index));
     }
-    if let Some(at) = entry.requests.iter().position(|r| matches!(r.command, Command::Unknown(_))) {
-        return Err(StateError::Newer { index, reason: format!("request {at} is a command this version lacks") });
+    if let Some(at) = entry
+        .requests
+        .iter()
+        .position(|r| matches!(r.command, Command::Unknown(_)))
+    {
+        return Err(StateError::Newer {
+            index,
+            reason: format!("request {at} is a command this version lacks"),
+        });
     }
     let (before, old_level) = reader::meta(view)?;
     let mut meta = before.clone();
     meta.time_ms = meta.time_ms.max(entry.time_ms);
-    let mut context =
-        EntryContext { view, meta, level: old_level, index, assignees: BTreeMap::new(), events: Vec::new() };
+    let mut context = EntryContext {
+        view,
+        meta,
+        level: old_level,
+        index,
+        assignees: BTreeMap::new(),
+        events: Vec::new(),
+    };
     let mut replies = Vec::with_capacity(entry.requests.len());
     for (at, request) in entry.requests.iter().enumerate() {
         replies.push(if at < MAX_ENTRY_REQUESTS {
@@ -64,7 +79,12 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
             Reply::refused(Kind::Busy, "too many requests in one entry")
         });
     }
-    let EntryContext { meta, level, events, .. } = context;
+    let EntryContext {
+        meta,
+        level,
+        events,
+        ..
+    } = context;
     if meta != before || level != old_level {
         view.put(META, META_KEY, records::encode_meta(&meta, level));
     }
@@ -79,14 +99,19 @@ impl EntryContext<'_, '_> {
 
         match &request.command {
             Command::Found { cluster, founder } => self.found(cluster, founder),
-            Command::Noop { payload } if payload.len() > MAX_NOOP_BYTES => {
-                Ok(Reply::refused(Kind::Invalid, format!("a payload may have {MAX_NOOP_BYTES} bytes")))
-            }
+            Command::Noop { payload } if payload.len() > MAX_NOOP_BYTES => Ok(Reply::refused(
+                Kind::Invalid,
+                format!("a payload may have {MAX_NOOP_BYTES} bytes"),
+            )),
             Command::Noop { .. } => Ok(self.done()),
-            _ if self.meta.cluster.is_none() => Ok(Reply::refused(Kind::Conflict, "no cluster is founded here yet")),
-            command if command.level() > self.level => {
-                Ok(Reply::refused(Kind::Conflict, format!("the command needs feature level {}", command.level())))
-            }
+            _ if self.meta.cluster.is_none() => Ok(Reply::refused(
+                Kind::Conflict,
+                "no cluster is founded here yet",
+            )),
+            command if command.level() > self.level => Ok(Reply::refused(
+                Kind::Conflict,
+                format!("the command needs feature level {}", command.level()),
+            )),
             Command::Admit { member, .. } => self.admit(member),
             Command::SetRole { node, role } => self.set_role(*node, *role),
             Command::Drain { node } => self.set_draining(*node, true),
@@ -95,15 +120,28 @@ impl EntryContext<'_, '_> {
             Command::Back { node } => self.set_lost(*node, false),
             Command::Remove { node } => self.remove(*node),
             Command::Write { writes, now_ms } => self.write(writes, *now_ms),
-            Command::SetSetting { key, .. } if self.level >= ROWS_LEVEL && super::legacy::holds_rows(key) => {
-                Ok(Reply::refused(Kind::Conflict, format!("'{key}' has become a table; read it again")))
+            Command::SetSetting { key, .. }
+                if self.level >= ROWS_LEVEL && super::legacy::holds_rows(key) =>
+            {
+                Ok(Reply::refused(
+                    Kind::Conflict,
+                    format!("'{key}' has become a table; read it again"),
+                ))
             }
             Command::SetSetting { key, value, expect } => self.set_setting(key, value, *expect),
             Command::Submit { task, spec } => self.submit(task, spec),
-            Command::Assign { task, node, attempt } => self.assign(task, *node, *attempt),
-            Command::Complete { task, fence, node, outcome, holders } => {
-                self.complete(task, *fence, *node, outcome, holders)
-            }
+            Command::Assign {
+                task,
+                node,
+                attempt,
+            } => self.assign(task, *node, *attempt),
+            Command::Complete {
+                task,
+                fence,
+                node,
+                outcome,
+                holders,
+            } => self.complete(task, *fence, *node, outcome, holders),
             Command::Cancel { task } => self.cancel(task),
             Command::Expire { leases, tasks } => self.expire(leases, tasks),
             Command::ForgetTasks { before_ms } => self.forget_tasks(*before_ms),
@@ -111,12 +149,17 @@ impl EntryContext<'_, '_> {
             Command::PinBatch { changes } => self.pin_batch(changes),
             Command::Catalog(change) => self.change_catalog(change),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
-            Command::Return { attempts } => self.end_attempts(attempts, "its worker was stopped").map(|()| self.done()),
+            Command::Return { attempts } => self
+                .end_attempts(attempts, "its worker was stopped")
+                .map(|()| self.done()),
             Command::Registry(append) => self.append_to_registry(append),
             Command::Supersede { pins } => self.supersede(pins),
             Command::Prune { authors, results } => self.prune(authors, *results),
             // `apply` refuses the whole entry before its first request runs.
-            Command::Unknown(_) => Err(StateError::Newer { index: self.index, reason: "an unknown command".into() }),
+            Command::Unknown(_) => Err(StateError::Newer {
+                index: self.index,
+                reason: "an unknown command".into(),
+            }),
         }
     }
 
@@ -124,23 +167,44 @@ impl EntryContext<'_, '_> {
         Reply::Done { index: self.index }
     }
 
-    fn set_setting(&mut self, key: &str, value: &str, expect: Option<u64>) -> Result<Reply, StateError> {
+    fn set_setting(
+        &mut self,
+        key: &str,
+        value: &str,
+        expect: Option<u64>,
+    ) -> Result<Reply, StateError> {
         if key.is_empty() || key.len() > MAX_KEY_BYTES || value.len() > MAX_TEXT_BYTES {
-            let limits = format!("a key has 1 to {MAX_KEY_BYTES} bytes, a value at most {MAX_TEXT_BYTES}");
+            let limits =
+                format!("a key has 1 to {MAX_KEY_BYTES} bytes, a value at most {MAX_TEXT_BYTES}");
             return Ok(Reply::refused(Kind::Invalid, limits));
         }
         let old: Option<SettingRecord> = get(self.view, SETTINGS, key.as_bytes())?;
         let revision = old.as_ref().map_or(0, |s| s.revision);
         if let Some(expected) = expect.filter(|e| *e != revision) {
-            let why = format!("setting '{key}' is at revision {revision}, not {expected}; read it again");
+            let why =
+                format!("setting '{key}' is at revision {revision}, not {expected}; read it again");
             return Ok(Reply::refused(Kind::Conflict, why));
         }
-        if old.is_none() && self.view.range(SETTINGS, &[], None, MAX_SETTINGS)?.len() >= MAX_SETTINGS {
-            return Ok(Reply::refused(Kind::Busy, format!("there are {MAX_SETTINGS} settings already")));
+        if old.is_none()
+            && self.view.range(SETTINGS, &[], None, MAX_SETTINGS)?.len() >= MAX_SETTINGS
+        {
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("there are {MAX_SETTINGS} settings already"),
+            ));
         }
-        let record = SettingRecord { value: value.into(), revision: self.index };
-        self.view.put(SETTINGS, key.as_bytes(), records::encode(&record));
-        self.events.push(Event::SettingChanged { key: key.into(), revision: self.index });
-        Ok(Reply::Setting { revision: self.index })
+        let record = SettingRecord {
+            value: value.into(),
+            revision: self.index,
+        };
+        self.view
+            .put(SETTINGS, key.as_bytes(), records::encode(&record));
+        self.events.push(Event::SettingChanged {
+            key: key.into(),
+            revision: self.index,
+        });
+        Ok(Reply::Setting {
+            revision: self.index,
+        })
     }
 }

@@ -43,7 +43,12 @@ impl Entry {
         const ARRAY: u8 = 4 << 5;
 
         // The last byte is the empty array of requests.
-        let mut bytes = Entry { time_ms, proposer, requests: Vec::new() }.encode();
+        let mut bytes = Entry {
+            time_ms,
+            proposer,
+            requests: Vec::new(),
+        }
+        .encode();
         bytes.pop();
 
         let mut head = cbor::to_vec(&requests.len());
@@ -59,7 +64,10 @@ impl Entry {
 
     /// [`Entry::decode`] for the log entry at `index`; an entry that cannot be decoded must stop the node.
     pub(crate) fn decode_logged(index: u64, bytes: &[u8]) -> Result<Self, StateError> {
-        Entry::decode(bytes).map_err(|e| StateError::Newer { index, reason: e.to_string() })
+        Entry::decode(bytes).map_err(|e| StateError::Newer {
+            index,
+            reason: e.to_string(),
+        })
     }
 }
 
@@ -80,7 +88,11 @@ pub struct Request {
 impl Request {
     /// A request without deduplication, for idempotent commands.
     pub fn once(command: Command) -> Self {
-        Request { client: [0; 16], sequence: 0, command }
+        Request {
+            client: [0; 16],
+            sequence: 0,
+            command,
+        }
     }
 }
 
@@ -284,7 +296,10 @@ pub enum Command {
 impl Command {
     /// Whether it is one of the three commands that every task needs.
     pub(crate) fn is_step_of_task(&self) -> bool {
-        matches!(self, Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. })
+        matches!(
+            self,
+            Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. }
+        )
     }
 
     /// Whether this version can apply it; the leader logs no unknown command.
@@ -306,7 +321,8 @@ fn nest<S: Serializer>(command: &Command, to: S) -> Result<S::Ok, S::Error> {
 
 fn unnest<'de, D: Deserializer<'de>>(from: D) -> Result<Command, D::Error> {
     let bytes = serde_bytes::ByteBuf::deserialize(from)?;
-    Ok(cbor::from_slice(&bytes, MAX_ENTRY_BYTES).unwrap_or_else(|_| Command::Unknown(Bytes::from(bytes.into_vec()))))
+    Ok(cbor::from_slice(&bytes, MAX_ENTRY_BYTES)
+        .unwrap_or_else(|_| Command::Unknown(Bytes::from(bytes.into_vec()))))
 }
 
 /// The reply to a request, once it is applied.
@@ -371,7 +387,10 @@ pub enum Reply {
 impl Reply {
     /// A refusal.
     pub fn refused(kind: Kind, message: impl Into<String>) -> Self {
-        Reply::Refused { kind, message: message.into() }
+        Reply::Refused {
+            kind,
+            message: message.into(),
+        }
     }
 }
 

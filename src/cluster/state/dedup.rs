@@ -30,16 +30,30 @@ pub(super) fn run_once<'s, 'o>(
         if kept.digest == digest {
             return Ok(kept.reply);
         }
-        return Ok(Reply::refused(Kind::Conflict, "this client and sequence number carried another command before"));
+        return Ok(Reply::refused(
+            Kind::Conflict,
+            "this client and sequence number carried another command before",
+        ));
     }
     if context.meta.replies >= MAX_REPLIES && !evict_oldest(context)? {
-        return Ok(Reply::refused(Kind::Busy, "too many numbered requests in a short time; try again later"));
+        return Ok(Reply::refused(
+            Kind::Busy,
+            "too many numbered requests in a short time; try again later",
+        ));
     }
     let reply = run(context, request)?;
     if !matches!(reply, Reply::Refused { .. }) {
         let time_ms = context.meta.time_ms;
-        let kept = ReplyRecord { digest, reply: reply.clone(), time_ms };
-        context.view.put(REPLY_TIMES, [&time_ms.to_be_bytes()[..], &key].concat(), Vec::new());
+        let kept = ReplyRecord {
+            digest,
+            reply: reply.clone(),
+            time_ms,
+        };
+        context.view.put(
+            REPLY_TIMES,
+            [&time_ms.to_be_bytes()[..], &key].concat(),
+            Vec::new(),
+        );
         context.view.put(REPLIES, key, records::encode(&kept));
         context.meta.replies += 1;
     }
@@ -52,17 +66,28 @@ fn evict_oldest(context: &mut EntryContext<'_, '_>) -> Result<bool, StateError> 
 }
 
 /// Removes stored replies older than `before_ms`, but none younger than an hour.
-pub(super) fn forget(context: &mut EntryContext<'_, '_>, before_ms: u64) -> Result<Reply, StateError> {
+pub(super) fn forget(
+    context: &mut EntryContext<'_, '_>,
+    before_ms: u64,
+) -> Result<Reply, StateError> {
     let before = before_ms.min(context.meta.time_ms.saturating_sub(super::TASK_KEPT_MS));
     drop_before(context, before, FORGET_BATCH)?;
     Ok(context.done())
 }
 
-fn drop_before(context: &mut EntryContext<'_, '_>, before_ms: u64, limit: usize) -> Result<u64, StateError> {
-    let rows = context.view.range(REPLY_TIMES, &[], Some(&before_ms.to_be_bytes()), limit)?;
+fn drop_before(
+    context: &mut EntryContext<'_, '_>,
+    before_ms: u64,
+    limit: usize,
+) -> Result<u64, StateError> {
+    let rows = context
+        .view
+        .range(REPLY_TIMES, &[], Some(&before_ms.to_be_bytes()), limit)?;
     let dropped = rows.len() as u64;
     for (key, _) in rows {
-        context.view.delete(REPLIES, key.get(8..).unwrap_or_default());
+        context
+            .view
+            .delete(REPLIES, key.get(8..).unwrap_or_default());
         context.view.delete(REPLY_TIMES, key);
     }
     context.meta.replies = context.meta.replies.saturating_sub(dropped);

@@ -12,7 +12,9 @@ pub enum StateError {
     #[error("cannot read the cluster's state: {0}")]
     Storage(String),
     /// A record cannot be decoded or contradicts another.
-    #[error("the cluster's state is damaged in table {table}: {reason}; remove this node and let it join again")]
+    #[error(
+        "the cluster's state is damaged in table {table}: {reason}; remove this node and let it join again"
+    )]
     Damaged {
         /// The table.
         table: &'static str,
@@ -38,7 +40,9 @@ pub enum StateError {
         version: u8,
     },
     /// The cluster's feature level is above what this version supports.
-    #[error("the cluster is at feature level {level}, and this ipfs-kit supports {FEATURE_LEVEL} at most; upgrade it")]
+    #[error(
+        "the cluster is at feature level {level}, and this ipfs-kit supports {FEATURE_LEVEL} at most; upgrade it"
+    )]
     Level {
         /// The cluster's level.
         level: u32,
@@ -52,7 +56,9 @@ impl HasKind for StateError {
     fn kind(&self) -> Kind {
         match self {
             StateError::Damaged { .. } => Kind::Corrupt,
-            StateError::Newer { .. } | StateError::Version { .. } | StateError::Level { .. } => Kind::Invalid,
+            StateError::Newer { .. } | StateError::Version { .. } | StateError::Level { .. } => {
+                Kind::Invalid
+            }
             StateError::Storage(_) | StateError::IndexOverflow(_) => Kind::Bug,
         }
     }

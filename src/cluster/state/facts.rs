@@ -34,7 +34,10 @@ pub struct Facts {
 impl Facts {
     /// The place of a node with this setting `node.name`; without one, with this host name and path of its repo.
     pub fn place_of(text: &str) -> u64 {
-        Sha256::digest(text).iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
+        Sha256::digest(text)
+            .iter()
+            .take(8)
+            .fold(0, |place, byte| place << 8 | u64::from(*byte))
     }
 
     /// Whether the member has a secret and a name that its operator has chosen. Machines of one image share a host name.
@@ -44,10 +47,14 @@ impl Facts {
 
     /// Whether a text can be a name: it is safe to print, and neither a peer ID nor a node ID.
     pub fn is_name(text: &str) -> bool {
-        let is_node = text.split_once('.').is_some_and(|(a, b)| a.parse::<u64>().is_ok() && b.parse::<u64>().is_ok());
+        let is_node = text
+            .split_once('.')
+            .is_some_and(|(a, b)| a.parse::<u64>().is_ok() && b.parse::<u64>().is_ok());
         text.len() <= MAX_NAME
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+            && text
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
             && !is_node
             && id_text::decode::<PeerId>(text).is_err()
     }
@@ -69,13 +76,23 @@ impl<R: StateRead> StateReader<R> {
     /// All rows; those of former members may be among them.
     pub(crate) fn facts(&self) -> Result<Arc<BTreeMap<PeerId, Facts>>, StateError> {
         match &self.member_cache {
-            Some(cache) => cache.facts.read(|| self.read_facts(), |peer| self.row::<MemberFacts>(&peer.to_string())),
+            Some(cache) => cache.facts.read(
+                || self.read_facts(),
+                |peer| self.row::<MemberFacts>(&peer.to_string()),
+            ),
             None => self.read_facts().map(Arc::new),
         }
     }
 
     fn read_facts(&self) -> Result<BTreeMap<PeerId, Facts>, StateError> {
-        let rows = MemberFacts::decode(&self.rows(&MemberFacts::path(""), "", 2 * super::MAX_MEMBERS as usize)?)?;
-        Ok(rows.into_iter().filter_map(|(peer, facts)| Some((id_text::decode(&peer).ok()?, facts))).collect())
+        let rows = MemberFacts::decode(&self.rows(
+            &MemberFacts::path(""),
+            "",
+            2 * super::MAX_MEMBERS as usize,
+        )?)?;
+        Ok(rows
+            .into_iter()
+            .filter_map(|(peer, facts)| Some((id_text::decode(&peer).ok()?, facts)))
+            .collect())
     }
 }

@@ -24,7 +24,9 @@ const POOL_START: usize = 9;
 const POOL_END: usize = 12;
 
 /// The numbers of copies of a pin: minimum, target and maximum. The default pool follows the cluster's settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Pool([u8; 3]);
 
 impl Pool {
@@ -33,13 +35,19 @@ impl Pool {
     /// # Errors
     /// [`ClusterError::Refused`] unless the numbers ascend from 1 to at most [`MAX_COPIES`].
     pub fn new(min: Option<u8>, target: u8, max: Option<u8>) -> Result<Pool, ClusterError> {
-        let (min, max) = (min.unwrap_or(1), max.unwrap_or(target.saturating_add(1).min(MAX_COPIES)));
+        let (min, max) = (
+            min.unwrap_or(1),
+            max.unwrap_or(target.saturating_add(1).min(MAX_COPIES)),
+        );
         if ![1, min, target, max, MAX_COPIES].is_sorted() {
             let message = format!(
                 "a pin cannot have a minimum of {min}, a target of {target} and a maximum of {max} copies; give numbers \
                  from 1 to {MAX_COPIES} in ascending order"
             );
-            return Err(ClusterError::Refused { kind: Kind::Invalid, message });
+            return Err(ClusterError::Refused {
+                kind: Kind::Invalid,
+                message,
+            });
         }
         Ok(Pool([min, target, max]))
     }
@@ -66,19 +74,34 @@ impl Pool {
     /// Checks a pool that came from the network.
     pub(crate) fn checked(self) -> Result<Pool, ClusterError> {
         let [min, target, max] = self.0;
-        if self.is_default() { Ok(self) } else { Pool::new(Some(min), target, Some(max)) }
+        if self.is_default() {
+            Ok(self)
+        } else {
+            Pool::new(Some(min), target, Some(max))
+        }
     }
 
     /// Its numbers. The cluster's minimum is guarded by votes, so it holds for every pin, up to the pin's target.
     pub(in crate::cluster) fn copies(self, of_cluster: Copies) -> Copies {
         let [min, target, max] = self.0.map(usize::from);
-        if self.is_default() { of_cluster } else { Copies { min: min.max(of_cluster.min).min(target), target, max } }
+        if self.is_default() {
+            of_cluster
+        } else {
+            Copies {
+                min: min.max(of_cluster.min).min(target),
+                target,
+                max,
+            }
+        }
     }
 
     /// The id of the pin of `cid` in this pool.
     pub(in crate::cluster) fn pin_id(self, cid: &Cid) -> PinId {
-        let mut id: [u8; 32] =
-            Sha256::new().chain_update(b"ipfs-kit pin v1").chain_update(cid.to_bytes()).finalize().into();
+        let mut id: [u8; 32] = Sha256::new()
+            .chain_update(b"ipfs-kit pin v1")
+            .chain_update(cid.to_bytes())
+            .finalize()
+            .into();
         if !self.is_default() {
             id[1..POOL_START].fill(0);
             id[POOL_START..POOL_END].copy_from_slice(&self.0);
@@ -113,37 +136,57 @@ pub struct Group {
 impl From<u32> for Group {
     fn from(number: u32) -> Self {
         let [pool @ .., byte] = number.to_be_bytes();
-        Group { byte, pool: Pool(pool) }
+        Group {
+            byte,
+            pool: Pool(pool),
+        }
     }
 }
 
 impl From<Group> for u32 {
-    fn from(Group { byte, pool: Pool([min, target, max]) }: Group) -> Self {
+    fn from(
+        Group {
+            byte,
+            pool: Pool([min, target, max]),
+        }: Group,
+    ) -> Self {
         u32::from_be_bytes([min, target, max, byte])
     }
 }
 
 /// The id that starts with `prefix` and continues with `rest`.
 fn padded(prefix: &[u8], rest: u8) -> PinId {
-    PinId(std::array::from_fn(|at| prefix.get(at).copied().unwrap_or(rest)))
+    PinId(std::array::from_fn(|at| {
+        prefix.get(at).copied().unwrap_or(rest)
+    }))
 }
 
 impl Group {
     /// The group of a pin.
     pub fn of(PinId(id): &PinId) -> Group {
         let has_pool = id[1..POOL_START].iter().all(|byte| *byte == 0);
-        let pool = if has_pool { Pool(std::array::from_fn(|at| id[POOL_START + at])) } else { Pool::default() };
+        let pool = if has_pool {
+            Pool(std::array::from_fn(|at| id[POOL_START + at]))
+        } else {
+            Pool::default()
+        };
         Group { byte: id[0], pool }
     }
 
     /// The group of the default pool with this first byte.
     pub(crate) fn default_with(byte: u8) -> Group {
-        Group { byte, pool: Pool::default() }
+        Group {
+            byte,
+            pool: Pool::default(),
+        }
     }
 
     /// The groups of all pools with this first byte.
     pub(crate) fn all_with(byte: u8) -> RangeInclusive<Group> {
-        Group::default_with(byte)..=Group { byte, pool: Pool([u8::MAX; 3]) }
+        Group::default_with(byte)..=Group {
+            byte,
+            pool: Pool([u8::MAX; 3]),
+        }
     }
 
     /// The bytes that all its ids start with. Those of the default pool share theirs with the other pools.
@@ -165,7 +208,11 @@ impl Group {
 
     /// The byte of an id after its group's prefix. It chooses the subgroup.
     pub(crate) fn position(id: &PinId) -> u8 {
-        id.0[if Group::of(id).pool.is_default() { 1 } else { POOL_END }]
+        id.0[if Group::of(id).pool.is_default() {
+            1
+        } else {
+            POOL_END
+        }]
     }
 
     /// Its last id with this position.
@@ -198,10 +245,23 @@ pub(crate) fn byte_of_key(name: &str) -> Option<u8> {
 /// The value of that setting: `1 2;1/3/4:1 2 3` names two holders in the default pool and three in another.
 pub(in crate::cluster) fn to_text(holders: &Holders) -> String {
     let part = |(group, nodes): (&Group, &Vec<NodeId>)| {
-        let nodes = nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(" ");
-        if group.pool.is_default() { nodes } else { format!("{}:{nodes}", group.pool) }
+        let nodes = nodes
+            .iter()
+            .map(|node| node.0.to_string())
+            .collect::<Vec<_>>()
+            .join(" ");
+        if group.pool.is_default() {
+            nodes
+        } else {
+            format!("{}:{nodes}", group.pool)
+        }
     };
-    holders.iter().filter(|(_, nodes)| !nodes.is_empty()).map(part).collect::<Vec<_>>().join(";")
+    holders
+        .iter()
+        .filter(|(_, nodes)| !nodes.is_empty())
+        .map(part)
+        .collect::<Vec<_>>()
+        .join(";")
 }
 
 /// The reverse of [`to_text`].
@@ -211,7 +271,13 @@ pub(crate) fn from_text(byte: u8, text: &str) -> Holders {
             Some((pool, nodes)) => (Pool::parse(pool)?, nodes),
             None => (Pool::default(), part),
         };
-        Some((Group { byte, pool }, nodes.split(' ').filter_map(|number| number.parse().ok().map(NodeId)).collect()))
+        Some((
+            Group { byte, pool },
+            nodes
+                .split(' ')
+                .filter_map(|number| number.parse().ok().map(NodeId))
+                .collect(),
+        ))
     };
     text.split(';').filter_map(part).collect()
 }
@@ -233,7 +299,9 @@ mod tests {
     use crate::cluster::state::{FOUNDER, command::MAX_TEXT_BYTES};
 
     fn pools() -> impl Iterator<Item = Pool> {
-        (0..MAX_POOLS as u8).map(|less| Pool::new(Some(9), MAX_COPIES - less, None).unwrap()).chain([Pool::default()])
+        (0..MAX_POOLS as u8)
+            .map(|less| Pool::new(Some(9), MAX_COPIES - less, None).unwrap())
+            .chain([Pool::default()])
     }
 
     #[test]
@@ -246,7 +314,11 @@ mod tests {
                 assert_eq!((group.pool, Group::from(u32::from(group))), (pool, group));
                 assert!(id.0.starts_with(&group.prefix()));
                 for other in pools() {
-                    let (before, last) = Group { pool: other, ..group }.bounds();
+                    let (before, last) = Group {
+                        pool: other,
+                        ..group
+                    }
+                    .bounds();
                     assert_eq!(before < id && id <= last, other == pool);
                 }
             }
@@ -256,24 +328,60 @@ mod tests {
     #[test]
     fn the_holders_of_all_pools_fit_into_one_setting() {
         let nodes = |count| (0..count).map(|n| NodeId(FOUNDER.0 + n)).collect();
-        let count = |pool: Pool| if pool.is_default() { 64 } else { u64::from(MAX_COPIES) + 4 };
-        let holders: Holders = pools().map(|pool| (Group { byte: 7, pool }, nodes(count(pool)))).collect();
+        let count = |pool: Pool| {
+            if pool.is_default() {
+                64
+            } else {
+                u64::from(MAX_COPIES) + 4
+            }
+        };
+        let holders: Holders = pools()
+            .map(|pool| (Group { byte: 7, pool }, nodes(count(pool))))
+            .collect();
         assert!(to_text(&holders).len() <= MAX_TEXT_BYTES);
         assert_eq!(from_text(7, &to_text(&holders)), holders);
-        assert_eq!(from_text(7, "1 2"), [(Group::default_with(7), vec![NodeId(1), NodeId(2)])].into());
+        assert_eq!(
+            from_text(7, "1 2"),
+            [(Group::default_with(7), vec![NodeId(1), NodeId(2)])].into()
+        );
     }
 
     #[test]
     fn numbers_of_copies_ascend_and_keep_the_clusters_minimum() {
-        for (min, target, max) in [(None, 0, None), (Some(3), 2, None), (None, 3, Some(2)), (None, 17, None)] {
-            assert!(Pool::new(min, target, max).unwrap_err().to_string().contains("from 1 to 16"));
+        for (min, target, max) in [
+            (None, 0, None),
+            (Some(3), 2, None),
+            (None, 3, Some(2)),
+            (None, 17, None),
+        ] {
+            assert!(
+                Pool::new(min, target, max)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("from 1 to 16")
+            );
         }
         assert!(Pool([0, 2, 3]).checked().is_err());
-        let of_cluster = Copies { min: 2, target: 2, max: 3 };
+        let of_cluster = Copies {
+            min: 2,
+            target: 2,
+            max: 3,
+        };
         let copies = |target| Pool::new(None, target, None).unwrap().copies(of_cluster);
         assert_eq!(
             [copies(1), copies(5)],
-            [Copies { min: 1, target: 1, max: 2 }, Copies { min: 2, target: 5, max: 6 }]
+            [
+                Copies {
+                    min: 1,
+                    target: 1,
+                    max: 2
+                },
+                Copies {
+                    min: 2,
+                    target: 5,
+                    max: 6
+                }
+            ]
         );
         assert_eq!(Pool::default().copies(of_cluster), of_cluster);
     }

@@ -30,10 +30,14 @@ pub(super) fn holds_rows(name: &str) -> bool {
 /// The name of the string that holds the row with this path.
 pub fn string_of(path: &str) -> Option<String> {
     match path.split_once('/')? {
-        (Tokens::NAME, id) => Some(format!("tokens.{:02x}", u8::from_str_radix(id.get(..2)?, 16).ok()? % 64)),
-        (RemovedLeechers::NAME, peer) => {
-            Some(format!("removed.{:x}", id_text::decode::<PeerId>(peer).ok()?.to_bytes().pop()? % 16))
-        }
+        (Tokens::NAME, id) => Some(format!(
+            "tokens.{:02x}",
+            u8::from_str_radix(id.get(..2)?, 16).ok()? % 64
+        )),
+        (RemovedLeechers::NAME, peer) => Some(format!(
+            "removed.{:x}",
+            id_text::decode::<PeerId>(peer).ok()?.to_bytes().pop()? % 16
+        )),
         (Settings::NAME | History::NAME, _) => Some(Settings::NAME.into()),
         _ => None,
     }
@@ -41,24 +45,38 @@ pub fn string_of(path: &str) -> Option<String> {
 
 /// The rows in a string.
 pub fn decode(name: &str, text: &str) -> Result<Vec<Write>, StateError> {
-    let damaged = |e| StateError::Damaged { table: SETTINGS, reason: format!("{name}: {e}") };
+    let damaged = |e| StateError::Damaged {
+        table: SETTINGS,
+        reason: format!("{name}: {e}"),
+    };
     Ok(if name.starts_with(Tokens::NAME) {
         let tokens: Vec<TokenRecord> = serde_json::from_str(text).map_err(damaged)?;
-        tokens.iter().map(|token| Tokens::write(&token.id, Some(token))).collect()
+        tokens
+            .iter()
+            .map(|token| Tokens::write(&token.id, Some(token)))
+            .collect()
     } else if name.starts_with(RemovedLeechers::NAME) {
         let times: BTreeMap<String, u64> = serde_json::from_str(text).map_err(damaged)?;
-        times.iter().map(|(peer, at_ms)| RemovedLeechers::write(peer, Some(at_ms))).collect()
+        times
+            .iter()
+            .map(|(peer, at_ms)| RemovedLeechers::write(peer, Some(at_ms)))
+            .collect()
     } else {
         let mut document = Document::read(Some(text)).map_err(damaged)?;
         let changes = std::mem::take(&mut document.changes);
-        let history = changes.iter().map(|change| History::write(&History::key(change.revision), Some(change)));
-        history.chain([Settings::write("", Some(&document))]).collect()
+        let history = changes
+            .iter()
+            .map(|change| History::write(&History::key(change.revision), Some(change)));
+        history
+            .chain([Settings::write("", Some(&document))])
+            .collect()
     })
 }
 
 /// The string with these rows. The oldest changes and unrevoked tokens give way; `None` if it is still too long.
 pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> {
-    let fitting = |text: serde_json::Result<String>| text.ok().filter(|text| text.len() <= MAX_TEXT_BYTES);
+    let fitting =
+        |text: serde_json::Result<String>| text.ok().filter(|text| text.len() <= MAX_TEXT_BYTES);
     Ok(if name.starts_with(Tokens::NAME) {
         let mut tokens = Vec::from_iter(Tokens::decode(rows)?.into_values());
         tokens.sort_by_key(|token| (token.revoked, token.created_ms));
@@ -68,22 +86,41 @@ pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> 
         fitting(serde_json::to_string(&RemovedLeechers::decode(rows)?))
     } else {
         let changes = History::decode(rows)?.into_values().collect();
-        Some(Document { changes, ..Settings::decode(rows)?.remove("").unwrap_or_default() }.text())
+        Some(
+            Document {
+                changes,
+                ..Settings::decode(rows)?.remove("").unwrap_or_default()
+            }
+            .text(),
+        )
     })
 }
 
 impl<R: StateRead> StateReader<R> {
     /// All of these strings. After their conversion only that of the settings, which workers of earlier releases read.
     pub(crate) fn strings(&self) -> Result<Vec<LogValue>, StateError> {
-        let strings = self.settings()?.into_iter().filter(|(name, _)| holds_rows(name));
+        let strings = self
+            .settings()?
+            .into_iter()
+            .filter(|(name, _)| holds_rows(name));
         if self.level()? < ROWS_LEVEL {
-            return Ok(strings.map(|(name, text)| (name, text.value, text.revision)).collect());
+            return Ok(strings
+                .map(|(name, text)| (name, text.value, text.revision))
+                .collect());
         }
         let document = self.row::<Settings>("")?.unwrap_or_default();
-        let from = History::path(&History::key(document.revision.saturating_sub(RECENT_CHANGES) + 1));
-        let mut rows = self.rows(&History::path(""), &from, document.revision.min(RECENT_CHANGES) as usize)?;
+        let from = History::path(&History::key(
+            document.revision.saturating_sub(RECENT_CHANGES) + 1,
+        ));
+        let mut rows = self.rows(
+            &History::path(""),
+            &from,
+            document.revision.min(RECENT_CHANGES) as usize,
+        )?;
         rows.push(Settings::write("", Some(&document)));
-        Ok(Vec::from_iter(encode(Settings::NAME, &rows)?.map(|text| (Settings::NAME.into(), text, 0))))
+        Ok(Vec::from_iter(
+            encode(Settings::NAME, &rows)?.map(|text| (Settings::NAME.into(), text, 0)),
+        ))
     }
 }
 

@@ -50,15 +50,26 @@ impl EntryContext<'_, '_> {
             return Ok(self.done());
         }
         if level != self.level + 1 {
-            let why = format!("the feature level is {} and rises by one at a time", self.level);
+            let why = format!(
+                "the feature level is {} and rises by one at a time",
+                self.level
+            );
             return Ok(Reply::refused(Kind::Invalid, why));
         }
         if admission != self.meta.last_admission {
-            return Ok(Reply::refused(Kind::Conflict, "a member was admitted meanwhile; ask all masters again"));
+            return Ok(Reply::refused(
+                Kind::Conflict,
+                "a member was admitted meanwhile; ask all masters again",
+            ));
         }
         if level > FEATURE_LEVEL {
-            let reason = format!("it raises the feature level to {level}, this version supports {FEATURE_LEVEL}");
-            return Err(StateError::Newer { index: self.index, reason });
+            let reason = format!(
+                "it raises the feature level to {level}, this version supports {FEATURE_LEVEL}"
+            );
+            return Err(StateError::Newer {
+                index: self.index,
+                reason,
+            });
         }
         if level == ROWS_LEVEL {
             self.convert_strings()?;

@@ -33,7 +33,12 @@ struct Rows<K, V> {
 
 impl<K, V> Default for CachedTable<K, V> {
     fn default() -> Self {
-        CachedTable(Mutex::new(Rows { all: None, stale: BTreeSet::new(), is_committing: false, is_replacing: false }))
+        CachedTable(Mutex::new(Rows {
+            all: None,
+            stale: BTreeSet::new(),
+            is_committing: false,
+            is_replacing: false,
+        }))
     }
 }
 
@@ -48,7 +53,10 @@ impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
         read_one: impl Fn(K) -> Result<Option<V>, StateError>,
     ) -> Result<Arc<BTreeMap<K, V>>, StateError> {
         let mut rows = self.rows();
-        let mut all = rows.all.take().map_or_else(|| read_all().map(Arc::new), Ok)?;
+        let mut all = rows
+            .all
+            .take()
+            .map_or_else(|| read_all().map(Arc::new), Ok)?;
 
         for key in &rows.stale {
             match read_one(*key)? {
@@ -103,7 +111,9 @@ impl MemberCache {
     /// Announces a change that is about to be committed.
     pub fn prepare(&self, event: &Event) {
         match event {
-            Event::MemberChanged { node } | Event::MemberRemoved { node, .. } => self.members.will_change(*node),
+            Event::MemberChanged { node } | Event::MemberRemoved { node, .. } => {
+                self.members.will_change(*node)
+            }
             Event::Reloaded => {
                 self.members.will_be_replaced();
                 self.facts.will_be_replaced();

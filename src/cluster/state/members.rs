@@ -11,7 +11,9 @@ use super::{
     command::{Event, Reply},
     error::StateError,
     reader::{self, LOG_ID, StateReader, member_row, node_of_peer},
-    records::{self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, SETTINGS, SettingRecord, node_key},
+    records::{
+        self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, SETTINGS, SettingRecord, node_key,
+    },
     view::Overlay,
 };
 
@@ -35,12 +37,31 @@ pub fn begin_epoch(
     log_id: u64,
 ) -> Result<NewEpoch, StateError> {
     let (mut meta, level) = reader::meta(view)?;
-    meta.epoch = meta.epoch.checked_add(1).ok_or(StateError::IndexOverflow(index))?;
+    meta.epoch = meta
+        .epoch
+        .checked_add(1)
+        .ok_or(StateError::IndexOverflow(index))?;
     let members = StateReader::new(&*view).members()?;
-    let mut context = EntryContext { view, meta, level, index, assignees: Default::default(), events: Vec::new() };
+    let mut context = EntryContext {
+        view,
+        meta,
+        level,
+        index,
+        assignees: Default::default(),
+        events: Vec::new(),
+    };
     let (mut kept, mut removed) = (None, Vec::new());
-    for Member { node, peer, storage_id, role, .. } in members {
-        let Some(mut row) = member_row(context.view, node)? else { continue };
+    for Member {
+        node,
+        peer,
+        storage_id,
+        role,
+        ..
+    } in members
+    {
+        let Some(mut row) = member_row(context.view, node)? else {
+            continue;
+        };
         if (peer, storage_id, role) == (master.peer, master.storage_id, Role::Master) {
             (row.member.state, row.draining) = (MemberState::Alive, false);
             context.save(row);
@@ -59,33 +80,64 @@ pub fn begin_epoch(
     let epoch = context.meta.epoch;
     let record = records::encode_meta(&context.meta, level);
     context.view.put(META, META_KEY, record);
-    let record = SettingRecord { value: log_id.to_string(), revision: index };
-    context.view.put(SETTINGS, LOG_ID.as_bytes(), records::encode(&record));
-    Ok(NewEpoch { epoch, node, removed })
+    let record = SettingRecord {
+        value: log_id.to_string(),
+        revision: index,
+    };
+    context
+        .view
+        .put(SETTINGS, LOG_ID.as_bytes(), records::encode(&record));
+    Ok(NewEpoch {
+        epoch,
+        node,
+        removed,
+    })
 }
 
 impl EntryContext<'_, '_> {
-    pub(super) fn found(&mut self, cluster: &ClusterId, founder: &MemberInfo) -> Result<Reply, StateError> {
+    pub(super) fn found(
+        &mut self,
+        cluster: &ClusterId,
+        founder: &MemberInfo,
+    ) -> Result<Reply, StateError> {
         if let Some(known) = self.meta.cluster {
-            let same = known == *cluster && node_of_peer(self.view, &founder.peer)? == Some(FOUNDER);
+            let same =
+                known == *cluster && node_of_peer(self.view, &founder.peer)? == Some(FOUNDER);
             return Ok(match same {
-                true => Reply::Admitted { node: FOUNDER, index: self.index, duplicate: true },
-                false => Reply::refused(Kind::Conflict, format!("this log belongs to the cluster {known}")),
+                true => Reply::Admitted {
+                    node: FOUNDER,
+                    index: self.index,
+                    duplicate: true,
+                },
+                false => Reply::refused(
+                    Kind::Conflict,
+                    format!("this log belongs to the cluster {known}"),
+                ),
             });
         }
         if founder.role != Role::Master {
-            return Ok(Reply::refused(Kind::Invalid, "a cluster is founded by a master"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "a cluster is founded by a master",
+            ));
         }
         self.meta.cluster = Some(*cluster);
         self.meta.epoch = FIRST_EPOCH;
         self.meta.founded_ms = self.meta.time_ms;
         self.add(FOUNDER, founder);
-        Ok(Reply::Admitted { node: FOUNDER, index: self.index, duplicate: false })
+        Ok(Reply::Admitted {
+            node: FOUNDER,
+            index: self.index,
+            duplicate: false,
+        })
     }
 
     pub(super) fn admit(&mut self, info: &MemberInfo) -> Result<Reply, StateError> {
         if info.role == Role::Leecher {
-            return Ok(Reply::refused(Kind::Invalid, "leechers have no number in the log"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "leechers have no number in the log",
+            ));
         }
         let old = match node_of_peer(self.view, &info.peer)? {
             Some(node) => member_row(self.view, node)?,
@@ -96,10 +148,16 @@ impl EntryContext<'_, '_> {
                 return Ok(self.admit_again(row.clone(), info));
             }
         } else if self.meta.members >= MAX_MEMBERS {
-            return Ok(Reply::refused(Kind::Busy, format!("the cluster has {MAX_MEMBERS} members already")));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("the cluster has {MAX_MEMBERS} members already"),
+            ));
         }
         if self.meta.last_admission == self.index {
-            return Ok(Reply::refused(Kind::Busy, "one admission for each log entry; try again"));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                "one admission for each log entry; try again",
+            ));
         }
         // The same peer with another disk: the old member is removed, because all that its disk acknowledged is lost.
         if let Some(row) = old {
@@ -108,13 +166,20 @@ impl EntryContext<'_, '_> {
         let node = NodeId::new(self.meta.epoch, self.index);
         self.meta.last_admission = self.index;
         self.add(node, info);
-        Ok(Reply::Admitted { node, index: self.index, duplicate: false })
+        Ok(Reply::Admitted {
+            node,
+            index: self.index,
+            duplicate: false,
+        })
     }
 
     fn admit_again(&mut self, mut row: MemberRow, info: &MemberInfo) -> Reply {
         let member = &row.member;
         if member.role != info.role {
-            let why = format!("{} is a member already, as {}; change its role instead", info.peer, member.role);
+            let why = format!(
+                "{} is a member already, as {}; change its role instead",
+                info.peer, member.role
+            );
             return Reply::refused(Kind::Conflict, why);
         }
         let (node, index) = (member.node, row.admitted);
@@ -122,7 +187,11 @@ impl EntryContext<'_, '_> {
             row.addrs = info.addrs.clone();
             self.save(row);
         }
-        Reply::Admitted { node, index, duplicate: true }
+        Reply::Admitted {
+            node,
+            index,
+            duplicate: true,
+        }
     }
 
     fn add(&mut self, node: NodeId, info: &MemberInfo) {
@@ -134,15 +203,26 @@ impl EntryContext<'_, '_> {
             state: MemberState::Alive,
             since_ms: self.meta.time_ms,
         };
-        let addrs = if info.role == Role::Master { info.addrs.clone() } else { Vec::new() };
-        self.view.put(MEMBER_PEERS, info.peer.to_bytes(), records::encode(&node));
+        let addrs = if info.role == Role::Master {
+            info.addrs.clone()
+        } else {
+            Vec::new()
+        };
+        self.view
+            .put(MEMBER_PEERS, info.peer.to_bytes(), records::encode(&node));
         self.meta.members += 1;
-        self.save(MemberRow { member, addrs, draining: false, admitted: self.index });
+        self.save(MemberRow {
+            member,
+            addrs,
+            draining: false,
+            admitted: self.index,
+        });
     }
 
     fn save(&mut self, row: MemberRow) {
         let node = row.member.node;
-        self.view.put(MEMBERS, node_key(node), records::encode(&row));
+        self.view
+            .put(MEMBERS, node_key(node), records::encode(&row));
         self.events.push(Event::MemberChanged { node });
     }
 
@@ -151,16 +231,26 @@ impl EntryContext<'_, '_> {
         row.member.state = MemberState::Removed;
         row.member.since_ms = self.meta.time_ms;
         row.addrs.clear();
-        self.view.put(MEMBERS, node_key(node), records::encode(&row));
+        self.view
+            .put(MEMBERS, node_key(node), records::encode(&row));
         self.view.delete(MEMBER_PEERS, peer.to_bytes());
         self.meta.members = self.meta.members.saturating_sub(1);
         self.events.push(Event::MemberRemoved { node, peer });
     }
 
     /// Changes a current member's record; writes nothing if the record stays equal.
-    fn change(&mut self, node: NodeId, change: impl FnOnce(&mut MemberRow)) -> Result<Reply, StateError> {
-        let Some(row) = member_row(self.view, node)?.filter(|r| r.member.state != MemberState::Removed) else {
-            return Ok(Reply::refused(Kind::NotFound, format!("{node} is not a member")));
+    fn change(
+        &mut self,
+        node: NodeId,
+        change: impl FnOnce(&mut MemberRow),
+    ) -> Result<Reply, StateError> {
+        let Some(row) =
+            member_row(self.view, node)?.filter(|r| r.member.state != MemberState::Removed)
+        else {
+            return Ok(Reply::refused(
+                Kind::NotFound,
+                format!("{node} is not a member"),
+            ));
         };
         let mut new = row.clone();
         change(&mut new);
@@ -175,16 +265,27 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn set_role(&mut self, node: NodeId, role: Role) -> Result<Reply, StateError> {
         if role == Role::Leecher {
-            return Ok(Reply::refused(Kind::Invalid, "leechers have no number in the log; remove the member instead"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "leechers have no number in the log; remove the member instead",
+            ));
         }
         self.change(node, |row| row.member.role = role)
     }
 
-    pub(super) fn set_draining(&mut self, node: NodeId, draining: bool) -> Result<Reply, StateError> {
+    pub(super) fn set_draining(
+        &mut self,
+        node: NodeId,
+        draining: bool,
+    ) -> Result<Reply, StateError> {
         self.change(node, |row| {
             row.draining = draining;
             if row.member.state != MemberState::Lost {
-                row.member.state = if draining { MemberState::Draining } else { MemberState::Alive };
+                row.member.state = if draining {
+                    MemberState::Draining
+                } else {
+                    MemberState::Alive
+                };
             }
         })
     }
@@ -201,7 +302,12 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn remove(&mut self, node: NodeId) -> Result<Reply, StateError> {
         match member_row(self.view, node)? {
-            None => return Ok(Reply::refused(Kind::NotFound, format!("{node} is not a member"))),
+            None => {
+                return Ok(Reply::refused(
+                    Kind::NotFound,
+                    format!("{node} is not a member"),
+                ));
+            }
             Some(row) if row.member.state == MemberState::Removed => {}
             Some(row) => self.replace_with_tombstone(row),
         }

@@ -20,7 +20,8 @@ use super::{
 pub(super) fn cid_prefix(cid: &Cid) -> Vec<u8> {
     let mut out = Vec::with_capacity(2 + cid.encoded_len() + size_of::<PinId>());
     out.extend([0; 2]);
-    cid.write_bytes(&mut out).expect("writing to memory cannot fail");
+    cid.write_bytes(&mut out)
+        .expect("writing to memory cannot fail");
     let length = (out.len() - 2) as u16;
     out[..2].copy_from_slice(&length.to_be_bytes());
     out
@@ -37,7 +38,9 @@ impl EntryContext<'_, '_> {
     pub(super) fn known_holders(&self, holders: &[NodeId]) -> Result<Vec<NodeId>, StateError> {
         let mut out = Vec::new();
         for node in holders.iter().take(MAX_HOLDERS) {
-            if member_row(self.view, *node)?.is_some_and(|row| row.member.state != MemberState::Removed) {
+            if member_row(self.view, *node)?
+                .is_some_and(|row| row.member.state != MemberState::Removed)
+            {
                 out.push(*node);
             }
         }
@@ -83,51 +86,94 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn pin_batch(&mut self, changes: &[PinChange]) -> Result<Reply, StateError> {
         if changes.len() > MAX_PIN_CHANGES {
-            return Ok(Reply::refused(Kind::Invalid, format!("at most {MAX_PIN_CHANGES} pins change at once")));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                format!("at most {MAX_PIN_CHANGES} pins change at once"),
+            ));
         }
         // All or none: every reason to refuse is checked before the first write. A pin may change once in a batch, so its
         // record is read once.
         let mut records: BTreeMap<PinId, Option<PinRecord>> = BTreeMap::new();
         let mut more = 0;
         for change in changes {
-            let (PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id }) = change;
+            let (PinChange::Put { id, .. }
+            | PinChange::Holders { id, .. }
+            | PinChange::Remove { id }) = change;
             if records.contains_key(id) {
-                return Ok(Reply::refused(Kind::Invalid, format!("pin {id} is changed twice in one batch")));
+                return Ok(Reply::refused(
+                    Kind::Invalid,
+                    format!("pin {id} is changed twice in one batch"),
+                ));
             }
             let record = get(self.view, PINS, &id.0)?;
             match change {
                 PinChange::Put { .. } => more += u64::from(record.is_none()),
                 PinChange::Holders { .. } if record.is_none() => {
-                    return Ok(Reply::refused(Kind::NotFound, format!("there is no pin {id}")));
+                    return Ok(Reply::refused(
+                        Kind::NotFound,
+                        format!("there is no pin {id}"),
+                    ));
                 }
                 _ => {}
             }
             records.insert(*id, record);
         }
         if self.meta.pins + more > MAX_PINS {
-            return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("the cluster has room for {MAX_PINS} pins"),
+            ));
         }
-        let catalogued = if self.level < HOLDS_LEVEL { self.mirror_batch(changes)? } else { Default::default() };
-        let has_entries = self.level >= HOLDS_LEVEL && !super::catalog::Catalog(self.view).first(1)?.is_empty();
+        let catalogued = if self.level < HOLDS_LEVEL {
+            self.mirror_batch(changes)?
+        } else {
+            Default::default()
+        };
+        let has_entries =
+            self.level >= HOLDS_LEVEL && !super::catalog::Catalog(self.view).first(1)?.is_empty();
         for change in changes {
             if has_entries && self.change_plain_pin(change)? {
                 // It may have changed records that were read for later changes.
                 records.clear();
                 continue;
             }
-            let (PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id }) = change;
-            let old = records.remove(id).map_or_else(|| get(self.view, PINS, &id.0), Ok)?;
+            let (PinChange::Put { id, .. }
+            | PinChange::Holders { id, .. }
+            | PinChange::Remove { id }) = change;
+            let old = records
+                .remove(id)
+                .map_or_else(|| get(self.view, PINS, &id.0), Ok)?;
             let (index, time_ms) = (self.index, self.meta.time_ms);
             match (change, old) {
                 (PinChange::Put { cid, holders, .. }, old) => {
                     let holders = self.known_holders(holders)?;
-                    self.replace_pin(*id, old.as_ref(), PinRecord { cid: *cid, holders, task: None, index, time_ms });
+                    self.replace_pin(
+                        *id,
+                        old.as_ref(),
+                        PinRecord {
+                            cid: *cid,
+                            holders,
+                            task: None,
+                            index,
+                            time_ms,
+                        },
+                    );
                 }
                 (PinChange::Holders { holders, .. }, Some(old)) => {
                     let holders = self.known_holders(holders)?;
-                    self.replace_pin(*id, Some(&old), PinRecord { holders, index, time_ms, ..old.clone() });
+                    self.replace_pin(
+                        *id,
+                        Some(&old),
+                        PinRecord {
+                            holders,
+                            index,
+                            time_ms,
+                            ..old.clone()
+                        },
+                    );
                 }
-                (PinChange::Remove { .. }, Some(old)) if old.task.is_none() && catalogued.contains(&old.cid) => {}
+                (PinChange::Remove { .. }, Some(old))
+                    if old.task.is_none() && catalogued.contains(&old.cid) => {}
                 (PinChange::Remove { .. }, Some(old)) => self.remove_pin(*id, &old),
                 (_, None) => {}
             }

@@ -36,8 +36,16 @@ fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
 /// The key of a completed transient task in the index. A time of creation in the future counts, or the watermark would
 /// refuse new tasks.
 pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
-    let created_ms = record.spec.transient_since().filter(|_| record.state == TaskState::Completed)?;
-    Some(key(created_ms.max(record.changed_ms).saturating_add(TRANSIENT_KEPT_MS), &record.id.0))
+    let created_ms = record
+        .spec
+        .transient_since()
+        .filter(|_| record.state == TaskState::Completed)?;
+    Some(key(
+        created_ms
+            .max(record.changed_ms)
+            .saturating_add(TRANSIENT_KEPT_MS),
+        &record.id.0,
+    ))
 }
 
 fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, StateError> {
@@ -60,7 +68,9 @@ impl EntryContext<'_, '_> {
     pub(super) fn may_be_pruned(&self, spec: &TaskSpec) -> Result<bool, StateError> {
         match spec.transient_since() {
             // The watermark is older than that, so new tasks need no read.
-            Some(ms) if ms.saturating_add(TRANSIENT_KEPT_MS) < self.meta.time_ms => Ok(Some(ms) <= self.watermark()?),
+            Some(ms) if ms.saturating_add(TRANSIENT_KEPT_MS) < self.meta.time_ms => {
+                Ok(Some(ms) <= self.watermark()?)
+            }
             _ => Ok(false),
         }
     }
@@ -70,7 +80,10 @@ impl EntryContext<'_, '_> {
         for (key, _) in due(self.view, self.meta.time_ms, BATCH)? {
             let id = TaskId(id_of(TASK_STATES, key.get(9..).unwrap_or_default())?);
             match self.task_row(&id)?.map(|row| row.record) {
-                Some(record) if authors.contains(&record.spec.author) && (results || record.result.is_none()) => {
+                Some(record)
+                    if authors.contains(&record.spec.author)
+                        && (results || record.result.is_none()) =>
+                {
                     watermark = watermark.max(record.spec.transient_since());
                     self.delete_task(&record)?;
                 }

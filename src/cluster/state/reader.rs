@@ -6,7 +6,10 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     base::{Cid, NodeId, PeerId},
-    cluster::model::{ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState, task::FailedAttempt},
+    cluster::model::{
+        ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState,
+        task::FailedAttempt,
+    },
 };
 
 use super::{
@@ -14,8 +17,9 @@ use super::{
     command::Command,
     error::StateError,
     records::{
-        self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId, REPLY_TIMES, SETTINGS,
-        STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, node_key,
+        self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId,
+        REPLY_TIMES, SETTINGS, STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS,
+        node_key,
     },
     task_cache::TaskCache,
     task_rows,
@@ -44,11 +48,18 @@ impl<R: StateRead> StateReader<R> {
     }
 
     pub(crate) fn with_cache(tables: R, tasks: TaskCache) -> Self {
-        StateReader { tables, tasks, member_cache: None }
+        StateReader {
+            tables,
+            tasks,
+            member_cache: None,
+        }
     }
 
     pub(crate) fn with_member_cache(self, cache: Arc<MemberCache>) -> Self {
-        StateReader { member_cache: Some(cache), ..self }
+        StateReader {
+            member_cache: Some(cache),
+            ..self
+        }
     }
 
     /// Counts, epoch and time.
@@ -68,9 +79,20 @@ impl<R: StateRead> StateReader<R> {
 
     /// The current members by number.
     pub fn members(&self) -> Result<Vec<Member>, StateError> {
-        let Some(cache) = &self.member_cache else { return Ok(self.read_members()?.into_values().collect()) };
-        let read_one = |node| Ok(self.member(node)?.filter(|member| member.state != MemberState::Removed));
-        Ok(cache.members.read(|| self.read_members(), read_one)?.values().cloned().collect())
+        let Some(cache) = &self.member_cache else {
+            return Ok(self.read_members()?.into_values().collect());
+        };
+        let read_one = |node| {
+            Ok(self
+                .member(node)?
+                .filter(|member| member.state != MemberState::Removed))
+        };
+        Ok(cache
+            .members
+            .read(|| self.read_members(), read_one)?
+            .values()
+            .cloned()
+            .collect())
     }
 
     fn read_members(&self) -> Result<BTreeMap<NodeId, Member>, StateError> {
@@ -105,11 +127,17 @@ impl<R: StateRead> StateReader<R> {
 
     /// Whether `node` was a member and has been removed.
     pub fn is_removed(&self, node: NodeId) -> Result<bool, StateError> {
-        Ok(self.member(node)?.is_some_and(|m| m.state == MemberState::Removed))
+        Ok(self
+            .member(node)?
+            .is_some_and(|m| m.state == MemberState::Removed))
     }
 
     /// Whether `peer` is a member under the id `node`. It reads only the index.
-    pub(in crate::cluster) fn is_current(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
+    pub(in crate::cluster) fn is_current(
+        &self,
+        peer: &PeerId,
+        node: NodeId,
+    ) -> Result<bool, StateError> {
         Ok(node_of_peer(&self.tables, peer)? == Some(node))
     }
 
@@ -119,7 +147,11 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch.
-    pub(in crate::cluster) fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
+    pub(in crate::cluster) fn was_removed(
+        &self,
+        peer: &PeerId,
+        node: NodeId,
+    ) -> Result<bool, StateError> {
         if self.is_current(peer, node)? {
             return Ok(false);
         }
@@ -139,7 +171,11 @@ impl<R: StateRead> StateReader<R> {
 
     /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup is older than a recovery.
     pub(in crate::cluster) fn log_id(&self) -> Result<u64, StateError> {
-        Ok(self.setting(LOG_ID)?.and_then(|record| record.value.parse().ok()).unwrap_or(0).max(1))
+        Ok(self
+            .setting(LOG_ID)?
+            .and_then(|record| record.value.parse().ok())
+            .unwrap_or(0)
+            .max(1))
     }
 
     /// A task.
@@ -149,12 +185,20 @@ impl<R: StateRead> StateReader<R> {
 
     /// The nodes whose attempts at a task failed or expired, oldest first.
     pub fn task_tried(&self, id: &TaskId) -> Result<Vec<NodeId>, StateError> {
-        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.tried).unwrap_or_default())
+        Ok(self
+            .tasks
+            .read(&self.tables, id)?
+            .map(|row| row.tried)
+            .unwrap_or_default())
     }
 
     /// A task's failed attempts, oldest first.
     pub fn task_failures(&self, id: &TaskId) -> Result<Vec<FailedAttempt>, StateError> {
-        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.failures).unwrap_or_default())
+        Ok(self
+            .tasks
+            .read(&self.tables, id)?
+            .map(|row| row.failures)
+            .unwrap_or_default())
     }
 
     /// At most `limit` tasks after `after`: those in `state` in order of acceptance, or all by id.
@@ -164,12 +208,22 @@ impl<R: StateRead> StateReader<R> {
         after: Option<&TaskId>,
         limit: usize,
     ) -> Result<Vec<TaskRecord>, StateError> {
-        let Some(state) = state else { return self.tasks_by_id(after, limit) };
+        let Some(state) = state else {
+            return self.tasks_by_id(after, limit);
+        };
         let after = after.map(|id| self.task(id)).transpose()?.flatten();
-        self.tasks_in(state, after.map(|record| (record.accepted_index, record.id)), limit)
+        self.tasks_in(
+            state,
+            after.map(|record| (record.accepted_index, record.id)),
+            limit,
+        )
     }
 
-    fn tasks_by_id(&self, after: Option<&TaskId>, limit: usize) -> Result<Vec<TaskRecord>, StateError> {
+    fn tasks_by_id(
+        &self,
+        after: Option<&TaskId>,
+        limit: usize,
+    ) -> Result<Vec<TaskRecord>, StateError> {
         let mut from = after.map(|id| next_key(&id.0)).unwrap_or_default();
         let mut found = Vec::new();
         while found.len() < limit {
@@ -180,7 +234,9 @@ impl<R: StateRead> StateReader<R> {
             for (key, value) in &rows {
                 // The longer keys are those of specs.
                 let Ok(id) = key[..].try_into() else { continue };
-                found.extend(task_rows::decode(&self.tables, &TaskId(id), value)?.map(|row| row.record));
+                found.extend(
+                    task_rows::decode(&self.tables, &TaskId(id), value)?.map(|row| row.record),
+                );
             }
         }
         Ok(found)
@@ -194,12 +250,24 @@ impl<R: StateRead> StateReader<R> {
         limit: usize,
     ) -> Result<Vec<TaskRecord>, StateError> {
         let (prefix, mut out) = (state_prefix(state), Vec::new());
-        let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| next_key(&state_key(state, accepted, &id)));
+        let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| {
+            next_key(&state_key(state, accepted, &id))
+        });
         loop {
-            let (rows, before) =
-                (self.tables.range(TASK_STATES, &from, Some(&[prefix[0] + 1]), limit - out.len())?, out.len());
+            let (rows, before) = (
+                self.tables.range(
+                    TASK_STATES,
+                    &from,
+                    Some(&[prefix[0] + 1]),
+                    limit - out.len(),
+                )?,
+                out.len(),
+            );
             for (key, _) in &rows {
-                match self.task(&TaskId(id_of(TASK_STATES, key.get(9..).unwrap_or_default())?))? {
+                match self.task(&TaskId(id_of(
+                    TASK_STATES,
+                    key.get(9..).unwrap_or_default(),
+                )?))? {
                     Some(record) => out.push(record),
                     // Deleted since the index was read.
                     None if self.tables.get(TASK_STATES, key)?.is_none() => {}
@@ -219,7 +287,9 @@ impl<R: StateRead> StateReader<R> {
     pub fn overdue(&self, now_ms: u64) -> Result<Vec<Command>, StateError> {
         let before_ms = now_ms.max(self.meta()?.time_ms);
         let any = |table, before: u64| {
-            self.tables.range(table, &[], Some(&before.to_be_bytes()), 1).map(|rows| !rows.is_empty())
+            self.tables
+                .range(table, &[], Some(&before.to_be_bytes()), 1)
+                .map(|rows| !rows.is_empty())
         };
         let mut commands = Vec::new();
         if any(TASK_ENDS, before_ms)? {
@@ -237,10 +307,16 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// At most `limit` pins after `after`, by id.
-    pub fn pins(&self, after: Option<&PinId>, limit: usize) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    pub fn pins(
+        &self,
+        after: Option<&PinId>,
+        limit: usize,
+    ) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let from = after.map(|id| next_key(&id.0)).unwrap_or_default();
         let rows = self.tables.range(PINS, &from, None, limit)?;
-        rows.iter().map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?))).collect()
+        rows.iter()
+            .map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?)))
+            .collect()
     }
 
     /// As [`StateReader::pins`], up to `last`.
@@ -250,16 +326,24 @@ impl<R: StateRead> StateReader<R> {
         last: &PinId,
         limit: usize,
     ) -> Result<Vec<(PinId, PinRecord)>, StateError> {
-        let rows = self.tables.range(PINS, &next_key(&after.0), Some(&next_key(&last.0)), limit)?;
-        rows.iter().map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?))).collect()
+        let rows = self
+            .tables
+            .range(PINS, &next_key(&after.0), Some(&next_key(&last.0)), limit)?;
+        rows.iter()
+            .map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?)))
+            .collect()
     }
 
     /// The ids of all pins of `cid`.
     pub(crate) fn pin_ids_of(&self, cid: &Cid) -> Result<Vec<PinId>, StateError> {
         let prefix = super::pins::cid_prefix(cid);
         let end = next_key(&[&prefix[..], &[u8::MAX; 32]].concat());
-        let rows = self.tables.range(PIN_CIDS, &prefix, Some(&end), usize::MAX)?;
-        rows.iter().map(|(key, _)| id_of(PIN_CIDS, &key[prefix.len()..]).map(PinId)).collect()
+        let rows = self
+            .tables
+            .range(PIN_CIDS, &prefix, Some(&end), usize::MAX)?;
+        rows.iter()
+            .map(|(key, _)| id_of(PIN_CIDS, &key[prefix.len()..]).map(PinId))
+            .collect()
     }
 
     /// At most `limit` CIDs that have several pins, of which one is `wanted`. Reads the ids of all pins.
@@ -270,7 +354,9 @@ impl<R: StateRead> StateReader<R> {
     ) -> Result<Vec<Cid>, StateError> {
         let (mut out, mut prefix, mut pins, mut has_wanted) = (Vec::new(), Vec::new(), 0, false);
         walk(&self.tables, PIN_CIDS, &[], |key, _| {
-            let (start, id) = key.split_last_chunk().ok_or_else(|| damaged(PIN_CIDS, "a key that is no id"))?;
+            let (start, id) = key
+                .split_last_chunk()
+                .ok_or_else(|| damaged(PIN_CIDS, "a key that is no id"))?;
             if start != prefix {
                 (prefix, pins, has_wanted) = (start.to_vec(), 0, false);
             }
@@ -310,7 +396,10 @@ impl<R: StateRead> StateReader<R> {
     pub fn settings(&self) -> Result<Vec<(String, SettingRecord)>, StateError> {
         let mut out = Vec::new();
         walk(&self.tables, SETTINGS, &[], |key, value| {
-            out.push((String::from_utf8_lossy(key).into_owned(), records::decode(SETTINGS, value)?));
+            out.push((
+                String::from_utf8_lossy(key).into_owned(),
+                records::decode(SETTINGS, value)?,
+            ));
             Ok(true)
         })?;
         Ok(out)
@@ -339,11 +428,16 @@ pub(crate) fn hash_row(hash: &mut Sha256, key: &[u8], value: &[u8]) {
 }
 
 fn damaged(table: &'static str, reason: &str) -> StateError {
-    StateError::Damaged { table, reason: reason.into() }
+    StateError::Damaged {
+        table,
+        reason: reason.into(),
+    }
 }
 
 pub(super) fn id_of(table: &'static str, bytes: &[u8]) -> Result<[u8; 32], StateError> {
-    bytes.try_into().map_err(|_| damaged(table, "a key that is no id"))
+    bytes
+        .try_into()
+        .map_err(|_| damaged(table, "a key that is no id"))
 }
 
 /// The smallest key greater than `key`.
@@ -378,18 +472,31 @@ pub(super) fn get<T: serde::de::DeserializeOwned>(
     table: &'static str,
     key: &[u8],
 ) -> Result<Option<T>, StateError> {
-    tables.get(table, key)?.map(|bytes| records::decode(table, &bytes)).transpose()
+    tables
+        .get(table, key)?
+        .map(|bytes| records::decode(table, &bytes))
+        .transpose()
 }
 
 /// The [`Meta`] record and the feature level.
 pub(super) fn meta(tables: &dyn StateRead) -> Result<(Meta, u32), StateError> {
-    Ok(tables.get(META, META_KEY)?.map(|bytes| records::decode_meta(&bytes)).transpose()?.unwrap_or_default())
+    Ok(tables
+        .get(META, META_KEY)?
+        .map(|bytes| records::decode_meta(&bytes))
+        .transpose()?
+        .unwrap_or_default())
 }
 
-pub(super) fn member_row(tables: &dyn StateRead, node: NodeId) -> Result<Option<MemberRow>, StateError> {
+pub(super) fn member_row(
+    tables: &dyn StateRead,
+    node: NodeId,
+) -> Result<Option<MemberRow>, StateError> {
     get(tables, MEMBERS, &node_key(node))
 }
 
-pub(super) fn node_of_peer(tables: &dyn StateRead, peer: &PeerId) -> Result<Option<NodeId>, StateError> {
+pub(super) fn node_of_peer(
+    tables: &dyn StateRead,
+    peer: &PeerId,
+) -> Result<Option<NodeId>, StateError> {
     get(tables, MEMBER_PEERS, &peer.to_bytes())
 }

@@ -30,8 +30,19 @@ pub const REPLIES: &str = "replies";
 pub const REPLY_TIMES: &str = "reply_times";
 
 /// Every table of the replicated state, in the order of snapshots and hashes.
-pub const STATE_TABLES: [&str; 11] =
-    [META, MEMBERS, MEMBER_PEERS, SETTINGS, TASKS, TASK_STATES, TASK_ENDS, PINS, PIN_CIDS, REPLIES, REPLY_TIMES];
+pub const STATE_TABLES: [&str; 11] = [
+    META,
+    MEMBERS,
+    MEMBER_PEERS,
+    SETTINGS,
+    TASKS,
+    TASK_STATES,
+    TASK_ENDS,
+    PINS,
+    PIN_CIDS,
+    REPLIES,
+    REPLY_TIMES,
+];
 
 /// Key of the [`Meta`] record.
 pub const META_KEY: &[u8] = b"state";
@@ -54,12 +65,21 @@ pub fn decode<T: DeserializeOwned>(table: &'static str, bytes: &[u8]) -> Result<
     match bytes.split_first() {
         Some((&RECORD_VERSION, rest)) => decode_body(table, rest),
         Some((&version, _)) => Err(StateError::Version { table, version }),
-        None => Err(StateError::Damaged { table, reason: "an empty record".into() }),
+        None => Err(StateError::Damaged {
+            table,
+            reason: "an empty record".into(),
+        }),
     }
 }
 
-pub(super) fn decode_body<T: DeserializeOwned>(table: &'static str, body: &[u8]) -> Result<T, StateError> {
-    cbor::from_slice(body, MAX_RECORD_BYTES).map_err(|e| StateError::Damaged { table, reason: e.to_string() })
+pub(super) fn decode_body<T: DeserializeOwned>(
+    table: &'static str,
+    body: &[u8],
+) -> Result<T, StateError> {
+    cbor::from_slice(body, MAX_RECORD_BYTES).map_err(|e| StateError::Damaged {
+        table,
+        reason: e.to_string(),
+    })
 }
 
 /// Encodes the [`Meta`] record; at feature level 0 as builds without levels write it.
@@ -78,7 +98,10 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(Meta, u32), StateError> {
     };
     match u32::from_be_bytes(level) {
         level @ 1..=FEATURE_LEVEL => Ok((decode_body(META, record)?, level)),
-        0 => Err(StateError::Damaged { table: META, reason: "a feature level of 0".into() }),
+        0 => Err(StateError::Damaged {
+            table: META,
+            reason: "a feature level of 0".into(),
+        }),
         level => Err(StateError::Level { level }),
     }
 }
@@ -181,7 +204,10 @@ pub fn node_key(node: NodeId) -> [u8; 8] {
 pub(crate) fn reencode(table: &str, row: &[u8]) -> Result<Vec<u8>, StateError> {
     use crate::cluster::model::PinRecord;
 
-    fn again<T: Serialize + DeserializeOwned>(table: &'static str, row: &[u8]) -> Result<Vec<u8>, StateError> {
+    fn again<T: Serialize + DeserializeOwned>(
+        table: &'static str,
+        row: &[u8],
+    ) -> Result<Vec<u8>, StateError> {
         Ok(encode(&decode::<T>(table, row)?))
     }
     match table {

@@ -63,7 +63,11 @@ fn key(number: u64) -> String {
 
 impl<R: StateRead> StateReader<R> {
     /// At most `limit` rows that follow `after`; `None` if the table has no such position.
-    pub(crate) fn registry_rows(&self, after: Position, limit: usize) -> Result<Option<Vec<NumberedRow>>, StateError> {
+    pub(crate) fn registry_rows(
+        &self,
+        after: Position,
+        limit: usize,
+    ) -> Result<Option<Vec<NumberedRow>>, StateError> {
         let stored = self.registry_row(after.number)?.map(|row| row.position);
         if stored.unwrap_or_default() != after {
             return Ok(None);
@@ -81,15 +85,24 @@ impl<R: StateRead> StateReader<R> {
 impl EntryContext<'_, '_> {
     pub(super) fn append_to_registry(&mut self, append: &Append) -> Result<Reply, StateError> {
         if append.rows.iter().any(|row| row.len() > MAX_ROW_BYTES) {
-            return Ok(Reply::refused(Kind::Invalid, format!("a version has at most {MAX_ROW_BYTES} bytes")));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                format!("a version has at most {MAX_ROW_BYTES} bytes"),
+            ));
         }
         let unread = StateReader::new(&*self.view).registry_rows(append.after, 1)?;
         if unread.is_none_or(|rows| !rows.is_empty()) {
-            return Ok(Reply::refused(Kind::Conflict, "the registry has changed; read it again"));
+            return Ok(Reply::refused(
+                Kind::Conflict,
+                "the registry has changed; read it again",
+            ));
         }
 
         // Only this step can be refused, so it comes first.
-        let held = self.change_catalog(&Change::Put { entries: append.hold.clone(), pool: None })?;
+        let held = self.change_catalog(&Change::Put {
+            entries: append.hold.clone(),
+            pool: None,
+        })?;
         if matches!(held, Reply::Refused { .. }) {
             return Ok(held);
         }
@@ -98,11 +111,20 @@ impl EntryContext<'_, '_> {
         for number in &append.replaced {
             let replaced = StateReader::new(&*self.view).registry_row(*number)?;
             if let Some(row) = replaced {
-                self.put_row(&Rows::write(&key(*number), Some(&NumberedRow { data: None, ..row })))?;
+                self.put_row(&Rows::write(
+                    &key(*number),
+                    Some(&NumberedRow { data: None, ..row }),
+                ))?;
             }
         }
         for (number, data) in (append.after.number + 1..).zip(&append.rows) {
-            let row = NumberedRow { position: Position { number, append: append.id }, data: Some(data.clone()) };
+            let row = NumberedRow {
+                position: Position {
+                    number,
+                    append: append.id,
+                },
+                data: Some(data.clone()),
+            };
             self.put_row(&Rows::write(&key(number), Some(&row)))?;
         }
         Ok(self.done())

@@ -49,21 +49,35 @@ pub trait Table: Sized {
 
     /// The key of the row of this table that an event is about. The row was written, deleted or has expired.
     fn changed(event: &Event) -> Option<&str> {
-        let Event::SettingChanged { key, .. } = event else { return None };
-        if key == Self::NAME { Some("") } else { Self::key_of(key) }
+        let Event::SettingChanged { key, .. } = event else {
+            return None;
+        };
+        if key == Self::NAME {
+            Some("")
+        } else {
+            Self::key_of(key)
+        }
     }
 
     /// The write that sets a row, or deletes it.
     fn write(key: &str, row: Option<&Self::Row>) -> Write {
         let value = row.map(|row| records::encode(row).into());
-        Write { path: Self::path(key), value, expires_ms: row.and_then(Self::expires_ms), revision: None }
+        Write {
+            path: Self::path(key),
+            value,
+            expires_ms: row.and_then(Self::expires_ms),
+            revision: None,
+        }
     }
 
     /// The keys and values of those of `rows` that are in this table.
     fn decode(rows: &[Write]) -> Result<BTreeMap<String, Self::Row>, StateError> {
         let prefix = Self::path("");
-        let own = rows.iter().filter_map(|row| row.path.strip_prefix(&prefix).zip(row.value.as_ref()));
-        own.map(|(key, value)| Ok((key.into(), records::decode(Self::NAME, value)?))).collect()
+        let own = rows
+            .iter()
+            .filter_map(|row| row.path.strip_prefix(&prefix).zip(row.value.as_ref()));
+        own.map(|(key, value)| Ok((key.into(), records::decode(Self::NAME, value)?)))
+            .collect()
     }
 }
 
@@ -99,29 +113,60 @@ impl<R: StateRead> StateReader<R> {
     }
 
     /// At most `limit` rows whose paths start with `prefix` and are not below `from`.
-    pub(crate) fn rows(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<Write>, StateError> {
-        let (from, end) = (row_key(from.max(prefix)), [&row_key(prefix)[..], &[u8::MAX]].concat());
-        let rows = if from < end { self.tables.range(META, &from, Some(&end), limit)? } else { Vec::new() };
-        rows.iter().map(|(_, row)| records::decode(META, row)).collect()
+    pub(crate) fn rows(
+        &self,
+        prefix: &str,
+        from: &str,
+        limit: usize,
+    ) -> Result<Vec<Write>, StateError> {
+        let (from, end) = (
+            row_key(from.max(prefix)),
+            [&row_key(prefix)[..], &[u8::MAX]].concat(),
+        );
+        let rows = if from < end {
+            self.tables.range(META, &from, Some(&end), limit)?
+        } else {
+            Vec::new()
+        };
+        rows.iter()
+            .map(|(_, row)| records::decode(META, row))
+            .collect()
     }
 }
 
 impl EntryContext<'_, '_> {
     pub(super) fn write(&mut self, writes: &[Write], now_ms: u64) -> Result<Reply, StateError> {
-        for Write { path, value, revision, .. } in writes {
-            if path.len() > MAX_KEY_BYTES || value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_BYTES) {
-                let limits = format!("a key has at most {MAX_KEY_BYTES} bytes, a row {MAX_VALUE_BYTES}");
+        for Write {
+            path,
+            value,
+            revision,
+            ..
+        } in writes
+        {
+            if path.len() > MAX_KEY_BYTES
+                || value
+                    .as_ref()
+                    .is_some_and(|value| value.len() > MAX_VALUE_BYTES)
+            {
+                let limits =
+                    format!("a key has at most {MAX_KEY_BYTES} bytes, a row {MAX_VALUE_BYTES}");
                 return Ok(Reply::refused(Kind::Invalid, limits));
             }
-            let current = get::<Write>(self.view, META, &row_key(path))?.and_then(|row| row.revision).unwrap_or(0);
+            let current = get::<Write>(self.view, META, &row_key(path))?
+                .and_then(|row| row.revision)
+                .unwrap_or(0);
             if revision.is_some_and(|expected| expected != current) {
-                return Ok(Reply::refused(Kind::Conflict, format!("'{path}' has changed; read it again")));
+                return Ok(Reply::refused(
+                    Kind::Conflict,
+                    format!("'{path}' has changed; read it again"),
+                ));
             }
         }
         // Either time may be ahead because of a wrong clock.
         let due = expiry_key(now_ms.min(self.meta.time_ms), "");
         for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
-            self.view.delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
+            self.view
+                .delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
             self.row_changed(&String::from_utf8_lossy(&key[due.len()..]));
             self.view.delete(META, key);
         }
@@ -139,21 +184,34 @@ impl EntryContext<'_, '_> {
             Some((table, "")) => table,
             _ => path,
         };
-        self.events.push(Event::SettingChanged { key: key.into(), revision: self.index });
+        self.events.push(Event::SettingChanged {
+            key: key.into(),
+            revision: self.index,
+        });
     }
 
     pub(super) fn put_row(&mut self, write: &Write) -> Result<(), StateError> {
         let key = row_key(&write.path);
-        if let Some(Write { expires_ms: Some(at_ms), .. }) = get(self.view, META, &key)? {
+        if let Some(Write {
+            expires_ms: Some(at_ms),
+            ..
+        }) = get(self.view, META, &key)?
+        {
             self.view.delete(META, expiry_key(at_ms, &write.path));
         }
         if let (Some(at_ms), Some(_)) = (write.expires_ms, &write.value) {
-            self.view.put(META, expiry_key(at_ms, &write.path), Vec::new());
+            self.view
+                .put(META, expiry_key(at_ms, &write.path), Vec::new());
         }
         match write.value {
-            Some(_) => {
-                self.view.put(META, key, records::encode(&Write { revision: Some(self.index), ..write.clone() }))
-            }
+            Some(_) => self.view.put(
+                META,
+                key,
+                records::encode(&Write {
+                    revision: Some(self.index),
+                    ..write.clone()
+                }),
+            ),
             None => self.view.delete(META, key),
         }
         Ok(())

@@ -16,7 +16,11 @@ pub(crate) const MIN_COPIES: &str = "pins.min_copies";
 pub(crate) const TARGET_COPIES: &str = "pins.target_copies";
 pub(crate) const MAX_COPIES: &str = "pins.max_copies";
 /// The state machine compares holds with these, so other defaults need a new feature level.
-pub(crate) const DEFAULT_COPIES: Copies = Copies { min: 1, target: 2, max: 3 };
+pub(crate) const DEFAULT_COPIES: Copies = Copies {
+    min: 1,
+    target: 2,
+    max: 3,
+};
 
 /// Values by the names of their settings; `None` = the default.
 pub type Values = BTreeMap<String, Option<u64>>;
@@ -103,7 +107,12 @@ pub enum VoteResult {
 impl Proposal {
     /// Counts the votes of `masters`.
     pub fn verdict(&self, masters: &BTreeSet<NodeId>) -> VoteResult {
-        let count = |yes| self.votes.iter().filter(|(node, vote)| **vote == yes && masters.contains(node)).count();
+        let count = |yes| {
+            self.votes
+                .iter()
+                .filter(|(node, vote)| **vote == yes && masters.contains(node))
+                .count()
+        };
         if count(true) * 2 > masters.len() {
             VoteResult::Accepted
         } else if count(false) * 2 >= masters.len() {
@@ -161,7 +170,10 @@ impl Document {
         if after.is_empty() {
             return;
         }
-        let before = after.keys().map(|key| (key.clone(), self.value(key))).collect();
+        let before = after
+            .keys()
+            .map(|key| (key.clone(), self.value(key)))
+            .collect();
         self.revision += 1;
         for (key, value) in &after {
             match value {
@@ -170,22 +182,39 @@ impl Document {
             }
         }
         let Author { node: by, time_ms } = author;
-        self.changes.push(Change { revision: self.revision, time_ms, by, before, after });
+        self.changes.push(Change {
+            revision: self.revision,
+            time_ms,
+            by,
+            before,
+            after,
+        });
     }
 
     /// The values to set to return to a revision; `None` when the changes since then are not all known.
     pub fn values_at(&self, revision: u64) -> Option<Values> {
-        let since: Vec<&Change> = self.changes.iter().filter(|change| change.revision > revision).collect();
+        let since: Vec<&Change> = self
+            .changes
+            .iter()
+            .filter(|change| change.revision > revision)
+            .collect();
         if revision > self.revision || since.len() as u64 != self.revision - revision {
             return None;
         }
         // The oldest change since then knows the value of that time.
-        Some(since.iter().rev().flat_map(|change| change.before.clone()).collect())
+        Some(
+            since
+                .iter()
+                .rev()
+                .flat_map(|change| change.before.clone())
+                .collect(),
+        )
     }
 
     /// Drops the proposals that were not decided in time.
     pub fn expire_proposals(&mut self, now_ms: u64) {
-        self.proposals.retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
+        self.proposals
+            .retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
     }
 
     /// Proposes a value, with its author's vote; returns the number. `None` when there are too many proposals.
@@ -200,13 +229,27 @@ impl Document {
         }
         self.proposed += 1;
         let (id, votes) = (self.proposed, BTreeMap::from([(author.node, true)]));
-        self.proposals.push(Proposal { id, time_ms: author.time_ms, key: key.into(), value, votes });
+        self.proposals.push(Proposal {
+            id,
+            time_ms: author.time_ms,
+            key: key.into(),
+            value,
+            votes,
+        });
         Some(id)
     }
 
     /// Applies or drops a proposal once the votes of `masters` decide it; returns its new status.
-    pub fn settle(&mut self, id: u64, masters: &BTreeSet<NodeId>, author: Author) -> Option<(Proposal, VoteResult)> {
-        let at = self.proposals.iter().position(|proposal| proposal.id == id)?;
+    pub fn settle(
+        &mut self,
+        id: u64,
+        masters: &BTreeSet<NodeId>,
+        author: Author,
+    ) -> Option<(Proposal, VoteResult)> {
+        let at = self
+            .proposals
+            .iter()
+            .position(|proposal| proposal.id == id)?;
         let verdict = self.proposals[at].verdict(masters);
         let proposal = match verdict {
             VoteResult::Open => self.proposals[at].clone(),
@@ -224,7 +267,10 @@ mod tests {
     use super::*;
 
     fn by(node: u64) -> Author {
-        Author { node: NodeId(node), time_ms: 1_766_000_000_000 + node }
+        Author {
+            node: NodeId(node),
+            time_ms: 1_766_000_000_000 + node,
+        }
     }
 
     fn one(key: &str, value: u64) -> Values {
@@ -236,25 +282,44 @@ mod tests {
         let mut document = Document::default();
         let mut known = vec![document.clone()];
         for n in 0..200 {
-            document.set(one(["pins.min_copies", "pins.max_copies"][n % 2], n as u64), by(1 << 48));
+            document.set(
+                one(["pins.min_copies", "pins.max_copies"][n % 2], n as u64),
+                by(1 << 48),
+            );
             let text = document.text();
             assert!(text.len() <= MAX_TEXT_BYTES);
             assert_eq!(Document::read(Some(&text)).unwrap(), document);
             known.push(document.clone());
         }
         document.set(one("pins.max_copies", 199), by(1));
-        assert_eq!(document.revision, 200, "setting the same value again is no change");
+        assert_eq!(
+            document.revision, 200,
+            "setting the same value again is no change"
+        );
         let restored = (0..=200).filter(|revision| {
-            let Some(values) = document.values_at(*revision) else { return false };
+            let Some(values) = document.values_at(*revision) else {
+                return false;
+            };
             let mut back = document.clone();
             back.set(values, by(1));
-            let plain =
-                |of: &Document| of.values.iter().map(|(key, (value, _))| (key.clone(), *value)).collect::<Vec<_>>();
-            assert_eq!(plain(&back), plain(&known[*revision as usize]), "{revision}");
+            let plain = |of: &Document| {
+                of.values
+                    .iter()
+                    .map(|(key, (value, _))| (key.clone(), *value))
+                    .collect::<Vec<_>>()
+            };
+            assert_eq!(
+                plain(&back),
+                plain(&known[*revision as usize]),
+                "{revision}"
+            );
             true
         });
         let restored: Vec<u64> = restored.collect();
-        assert!(restored.len() > 20 && restored.last() == Some(&200), "{restored:?}");
+        assert!(
+            restored.len() > 20 && restored.last() == Some(&200),
+            "{restored:?}"
+        );
         assert_eq!(document.values_at(201), None);
     }
 
@@ -263,22 +328,42 @@ mod tests {
         let masters = |n: u64| (1..=n).map(NodeId).collect::<BTreeSet<_>>();
         let mut document = Document::default();
         let id = document.propose("k", Some(7), by(1)).unwrap();
-        assert_eq!(document.settle(id, &masters(3), by(1)).unwrap().1, VoteResult::Open);
+        assert_eq!(
+            document.settle(id, &masters(3), by(1)).unwrap().1,
+            VoteResult::Open
+        );
         // A second proposal of the same is a vote, and one of a node that is no master does not count.
         assert_eq!(document.propose("k", Some(7), by(9)), Some(id));
-        assert_eq!(document.settle(id, &masters(3), by(9)).unwrap().1, VoteResult::Open);
+        assert_eq!(
+            document.settle(id, &masters(3), by(9)).unwrap().1,
+            VoteResult::Open
+        );
         assert_eq!((document.value("k"), document.revision), (None, 0));
         assert_eq!(document.propose("k", Some(7), by(2)), Some(id));
-        assert_eq!(document.settle(id, &masters(3), by(2)).unwrap().1, VoteResult::Accepted);
-        assert_eq!((document.value("k"), document.proposals.len()), (Some(7), 0));
+        assert_eq!(
+            document.settle(id, &masters(3), by(2)).unwrap().1,
+            VoteResult::Accepted
+        );
+        assert_eq!(
+            (document.value("k"), document.proposals.len()),
+            (Some(7), 0)
+        );
 
         let id = document.propose("k", Some(8), by(1)).unwrap();
         for (node, verdict) in [(2, VoteResult::Open), (3, VoteResult::Rejected)] {
             document.proposals[0].votes.insert(NodeId(node), false);
-            assert_eq!(document.settle(id, &masters(3), by(node)).unwrap().1, verdict);
+            assert_eq!(
+                document.settle(id, &masters(3), by(node)).unwrap().1,
+                verdict
+            );
         }
-        assert_eq!((document.value("k"), document.proposals.len()), (Some(7), 0));
-        let many = (0..20).filter_map(|n| document.propose("k", Some(10 + n), by(1))).count();
+        assert_eq!(
+            (document.value("k"), document.proposals.len()),
+            (Some(7), 0)
+        );
+        let many = (0..20)
+            .filter_map(|n| document.propose("k", Some(10 + n), by(1)))
+            .count();
         assert_eq!(many, MAX_PROPOSALS);
         document.text();
     }

@@ -22,7 +22,11 @@ pub struct Subgroup {
 
 impl Subgroup {
     pub fn whole(group: Group) -> Subgroup {
-        Subgroup { group, first: 0, last: u8::MAX }
+        Subgroup {
+            group,
+            first: 0,
+            last: u8::MAX,
+        }
     }
 
     pub fn is_whole(self) -> bool {
@@ -36,7 +40,18 @@ impl Subgroup {
 
     pub fn halves(self) -> Option<[Subgroup; 2]> {
         let middle = self.first.midpoint(self.last);
-        (self.first < self.last).then(|| [Subgroup { last: middle, ..self }, Subgroup { first: middle + 1, ..self }])
+        (self.first < self.last).then(|| {
+            [
+                Subgroup {
+                    last: middle,
+                    ..self
+                },
+                Subgroup {
+                    first: middle + 1,
+                    ..self
+                },
+            ]
+        })
     }
 
     /// An id before its first one, and its last id.
@@ -60,7 +75,11 @@ pub struct Placed {
 
 impl Placed {
     pub fn nowhere(group: Group) -> Placed {
-        Placed { subgroup: Subgroup::whole(group), holders: Vec::new(), revision: 0 }
+        Placed {
+            subgroup: Subgroup::whole(group),
+            holders: Vec::new(),
+            revision: 0,
+        }
     }
 }
 
@@ -86,44 +105,77 @@ impl Subgroups {
 
     /// The write that sets or deletes a row if it is still at `revision`, which is 0 for a new one.
     pub fn replace(subgroup: Subgroup, revision: u64, holders: Option<&Vec<NodeId>>) -> Write {
-        let key = format!("{}{:02x}", Subgroups::prefix(subgroup.group), subgroup.first);
-        Write { revision: Some(revision), ..Subgroups::write(&key, holders) }
+        let key = format!(
+            "{}{:02x}",
+            Subgroups::prefix(subgroup.group),
+            subgroup.first
+        );
+        Write {
+            revision: Some(revision),
+            ..Subgroups::write(&key, holders)
+        }
     }
 }
 
 impl<R: StateRead> StateReader<R> {
     /// The subgroups of a group, in their order; at least one.
     pub(crate) fn placement_of(&self, group: Group) -> Result<Vec<Placed>, StateError> {
-        let placed = self.read_placement(group.byte, &Subgroups::prefix(group))?.remove(&group);
+        let placed = self
+            .read_placement(group.byte, &Subgroups::prefix(group))?
+            .remove(&group);
         Ok(placed.unwrap_or_else(|| vec![Placed::nowhere(group)]))
     }
 
     /// The subgroups of the placed groups with this first byte.
-    pub(crate) fn placement_with(&self, byte: u8) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
+    pub(crate) fn placement_with(
+        &self,
+        byte: u8,
+    ) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
         self.read_placement(byte, &format!("{byte:02x}"))
     }
 
-    fn read_placement(&self, byte: u8, prefix: &str) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
+    fn read_placement(
+        &self,
+        byte: u8,
+        prefix: &str,
+    ) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
         // The setting first: it stops naming a group only after that has rows.
         let setting = self.setting(&group::key(byte))?;
 
         let mut groups: BTreeMap<Group, Vec<Placed>> = BTreeMap::new();
         for row in self.rows(&Subgroups::path(prefix), "", usize::MAX)? {
-            let damaged = || StateError::Damaged { table: Subgroups::NAME, reason: "a key that is no group".into() };
-            let (group, first) = Subgroups::key_of(&row.path).and_then(Subgroups::parse).ok_or_else(damaged)?;
+            let damaged = || StateError::Damaged {
+                table: Subgroups::NAME,
+                reason: "a key that is no group".into(),
+            };
+            let (group, first) = Subgroups::key_of(&row.path)
+                .and_then(Subgroups::parse)
+                .ok_or_else(damaged)?;
             let holders = records::decode(Subgroups::NAME, &row.value.unwrap_or_default())?;
 
             let placed = groups.entry(group).or_default();
             if let Some(previous) = placed.last_mut() {
                 previous.subgroup.last = first.saturating_sub(1);
             }
-            let subgroup = Subgroup { group, first, last: u8::MAX };
-            placed.push(Placed { subgroup, holders, revision: row.revision.unwrap_or(0) });
+            let subgroup = Subgroup {
+                group,
+                first,
+                last: u8::MAX,
+            };
+            placed.push(Placed {
+                subgroup,
+                holders,
+                revision: row.revision.unwrap_or(0),
+            });
         }
 
         if let Some(setting) = setting {
             for (group, holders) in group::from_text(byte, &setting.value) {
-                let whole = Placed { subgroup: Subgroup::whole(group), holders, revision: setting.revision };
+                let whole = Placed {
+                    subgroup: Subgroup::whole(group),
+                    holders,
+                    revision: setting.revision,
+                };
                 groups.entry(group).or_insert_with(|| vec![whole]);
             }
         }

@@ -35,13 +35,22 @@ impl fmt::Debug for KvTables {
 impl StateRead for KvTables {
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
         count_rows(1);
-        self.0.get(table, key).map_err(|e| StateError::Storage(e.to_string()))
+        self.0
+            .get(table, key)
+            .map_err(|e| StateError::Storage(e.to_string()))
     }
 
-    fn range(&self, table: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
+    fn range(
+        &self,
+        table: &'static str,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StateError> {
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.0.scan(table, Bound::Included(from), end, limit);
-        rows.inspect(|rows| count_rows(rows.len())).map_err(|e| StateError::Storage(e.to_string()))
+        rows.inspect(|rows| count_rows(rows.len()))
+            .map_err(|e| StateError::Storage(e.to_string()))
     }
 }
 

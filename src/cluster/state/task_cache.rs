@@ -40,7 +40,9 @@ impl TaskCache {
     }
 
     fn slot(&self, id: &TaskId) -> Option<MutexGuard<'_, Slot>> {
-        let slot = self.0.get(usize::from(u16::from_be_bytes([id.0[0], id.0[1]])) % SLOTS)?;
+        let slot = self
+            .0
+            .get(usize::from(u16::from_be_bytes([id.0[0], id.0[1]])) % SLOTS)?;
         Some(slot.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -51,17 +53,31 @@ impl TaskCache {
             && let Some(mut slot) = self.slot(&row.record.id)
         {
             // Otherwise a master that has restarted would read another row than the others.
-            debug_assert_eq!(task_rows::decode(tables, &row.record.id, &bytes).ok().flatten().as_ref(), Some(&row));
+            debug_assert_eq!(
+                task_rows::decode(tables, &row.record.id, &bytes)
+                    .ok()
+                    .flatten()
+                    .as_ref(),
+                Some(&row)
+            );
             *slot = Some(Box::new((bytes.clone(), row)));
         }
         bytes
     }
 
     /// A task's row in `tables`.
-    pub(super) fn read(&self, tables: &dyn StateRead, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
-        let Some(bytes) = tables.get(TASKS, &id.0)? else { return Ok(None) };
+    pub(super) fn read(
+        &self,
+        tables: &dyn StateRead,
+        id: &TaskId,
+    ) -> Result<Option<TaskRow>, StateError> {
+        let Some(bytes) = tables.get(TASKS, &id.0)? else {
+            return Ok(None);
+        };
         if let Some(slot) = self.slot(id)
-            && let Some((_, row)) = slot.as_deref().filter(|(cached, row)| row.record.id == *id && *cached == bytes)
+            && let Some((_, row)) = slot
+                .as_deref()
+                .filter(|(cached, row)| row.record.id == *id && *cached == bytes)
         {
             return Ok(Some(row.clone()));
         }

@@ -24,14 +24,42 @@ pub(super) fn spec_key(id: &TaskId) -> Vec<u8> {
 }
 
 pub(super) fn encode_spec(spec: &TaskSpec) -> Vec<u8> {
-    let TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority } = spec;
-    records::encode(&(cluster, author, Bytes::new(nonce), kind, input, params, not_after_ms, priority))
+    let TaskSpec {
+        cluster,
+        author,
+        nonce,
+        kind,
+        input,
+        params,
+        not_after_ms,
+        priority,
+    } = spec;
+    records::encode(&(
+        cluster,
+        author,
+        Bytes::new(nonce),
+        kind,
+        input,
+        params,
+        not_after_ms,
+        priority,
+    ))
 }
 
 fn decode_spec(bytes: &[u8]) -> Result<TaskSpec, StateError> {
-    let (cluster, author, nonce, kind, input, params, not_after_ms, priority) = records::decode(TASKS, bytes)?;
+    let (cluster, author, nonce, kind, input, params, not_after_ms, priority) =
+        records::decode(TASKS, bytes)?;
     let nonce = ByteArray::into_array(nonce);
-    Ok(TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority })
+    Ok(TaskSpec {
+        cluster,
+        author,
+        nonce,
+        kind,
+        input,
+        params,
+        not_after_ms,
+        priority,
+    })
 }
 
 /// The value under a task's id.
@@ -40,22 +68,42 @@ pub(super) fn encode(row: &TaskRow) -> Vec<u8> {
         return records::encode(row);
     }
 
-    let report: Option<Report> = row.told.map(|(fence, digest)| (fence.epoch, fence.index, ByteArray::new(digest)));
+    let report: Option<Report> = row
+        .told
+        .map(|(fence, digest)| (fence.epoch, fence.index, ByteArray::new(digest)));
     let body = cbor::to_vec(&(Progress::of(&row.record), &row.tried, report, &row.failures));
     [&[SPLIT_VERSION], &body[..]].concat()
 }
 
 /// Decodes the value under a task's id; `None` if the task was deleted after the value was read.
-pub(super) fn decode(tables: &dyn StateRead, id: &TaskId, bytes: &[u8]) -> Result<Option<TaskRow>, StateError> {
-    let Some((&SPLIT_VERSION, body)) = bytes.split_first() else { return records::decode(TASKS, bytes).map(Some) };
-    let (progress, tried, report, failures): (Progress, _, Option<Report>, _) = records::decode_body(TASKS, body)?;
+pub(super) fn decode(
+    tables: &dyn StateRead,
+    id: &TaskId,
+    bytes: &[u8],
+) -> Result<Option<TaskRow>, StateError> {
+    let Some((&SPLIT_VERSION, body)) = bytes.split_first() else {
+        return records::decode(TASKS, bytes).map(Some);
+    };
+    let (progress, tried, report, failures): (Progress, _, Option<Report>, _) =
+        records::decode_body(TASKS, body)?;
 
     let spec = match tables.get(TASKS, &spec_key(id))? {
         Some(spec) => decode_spec(&spec)?,
         None if tables.get(TASKS, &id.0)?.is_none() => return Ok(None),
-        None => return Err(StateError::Damaged { table: TASKS, reason: format!("task {id} has no spec") }),
+        None => {
+            return Err(StateError::Damaged {
+                table: TASKS,
+                reason: format!("task {id} has no spec"),
+            });
+        }
     };
 
     let told = report.map(|(epoch, index, digest)| (Fence { epoch, index }, digest.into_array()));
-    Ok(Some(TaskRow { record: progress.into_record(*id, spec), tried, told, failures, is_split: true }))
+    Ok(Some(TaskRow {
+        record: progress.into_record(*id, spec),
+        tried,
+        told,
+        failures,
+        is_split: true,
+    }))
 }

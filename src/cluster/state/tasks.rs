@@ -12,7 +12,8 @@ use crate::{
 };
 
 use super::{
-    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, RESERVED_TASKS, TASK_KEPT_MS,
+    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, RESERVED_TASKS,
+    TASK_KEPT_MS,
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
@@ -82,7 +83,11 @@ impl EntryContext<'_, '_> {
                 self.view.delete(TASK_STATES, key);
             }
         }
-        self.view.put(TASK_STATES, state_key(record.state, record.accepted_index, &record.id), Vec::new());
+        self.view.put(
+            TASK_STATES,
+            state_key(record.state, record.accepted_index, &record.id),
+            Vec::new(),
+        );
         if record.state.is_final() {
             self.view.put(TASK_ENDS, end_key(record), Vec::new());
             self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
@@ -105,35 +110,62 @@ impl EntryContext<'_, '_> {
         let task = row.record.id;
         row.record.state = state;
         self.save_task(row, Some(old));
-        self.events.push(Event::TaskEnded { id: task, state, attempt });
-        Reply::Completed { task, state, index: self.index }
+        self.events.push(Event::TaskEnded {
+            id: task,
+            state,
+            attempt,
+        });
+        Reply::Completed {
+            task,
+            state,
+            index: self.index,
+        }
     }
 
     pub(super) fn submit(&mut self, task: &TaskId, spec: &TaskSpec) -> Result<Reply, StateError> {
         if let Some(row) = self.task_row(task)? {
             if row.record.spec != *spec {
-                return Ok(Reply::refused(Kind::Conflict, format!("task {task} has another spec")));
+                return Ok(Reply::refused(
+                    Kind::Conflict,
+                    format!("task {task} has another spec"),
+                ));
             }
-            return Ok(Reply::Task { id: *task, index: row.record.accepted_index, duplicate: true });
+            return Ok(Reply::Task {
+                id: *task,
+                index: row.record.accepted_index,
+                duplicate: true,
+            });
         }
         let now = self.meta.time_ms;
         if self.meta.cluster != Some(spec.cluster) {
-            return Ok(Reply::refused(Kind::Invalid, "the spec is for another cluster"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "the spec is for another cluster",
+            ));
         }
         if let Err(e) = spec.check_sizes() {
             return Ok(Reply::refused(Kind::Invalid, e.to_string()));
         }
         if spec.id() != *task {
-            return Ok(Reply::refused(Kind::Invalid, "the task's id is not the hash of its spec"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "the task's id is not the hash of its spec",
+            ));
         }
         if spec.not_after_ms <= now {
             return Ok(Reply::refused(
                 Kind::Timeout,
-                format!("the spec's time was over {} ms ago", now - spec.not_after_ms),
+                format!(
+                    "the spec's time was over {} ms ago",
+                    now - spec.not_after_ms
+                ),
             ));
         }
         if spec.not_after_ms > now.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
-            return Ok(Reply::refused(Kind::Invalid, "the spec is valid for more than 24 hours"));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                "the spec is valid for more than 24 hours",
+            ));
         }
         if self.may_be_pruned(spec)? {
             let why = format!(
@@ -141,9 +173,16 @@ impl EntryContext<'_, '_> {
             );
             return Ok(Reply::refused(Kind::Conflict, why));
         }
-        let reserve = if self.level >= PRUNE_LEVEL { RESERVED_TASKS } else { 0 };
+        let reserve = if self.level >= PRUNE_LEVEL {
+            RESERVED_TASKS
+        } else {
+            0
+        };
         if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS + reserve {
-            return Ok(Reply::refused(Kind::Busy, "too many tasks; try again later"));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                "too many tasks; try again later",
+            ));
         }
         let record = TaskRecord {
             id: *task,
@@ -169,9 +208,22 @@ impl EntryContext<'_, '_> {
         if is_split {
             self.view.put(TASKS, spec_key(task), encode_spec(spec));
         }
-        self.save_task(TaskRow { record, tried: Vec::new(), told: None, failures: Vec::new(), is_split }, None);
+        self.save_task(
+            TaskRow {
+                record,
+                tried: Vec::new(),
+                told: None,
+                failures: Vec::new(),
+                is_split,
+            },
+            None,
+        );
         self.events.push(Event::TaskSubmitted { id: *task });
-        Ok(Reply::Task { id: *task, index: self.index, duplicate: false })
+        Ok(Reply::Task {
+            id: *task,
+            index: self.index,
+            duplicate: false,
+        })
     }
 
     /// The peer id of a member that takes tasks.
@@ -186,31 +238,57 @@ impl EntryContext<'_, '_> {
         Ok(peer)
     }
 
-    pub(super) fn assign(&mut self, task: &TaskId, node: NodeId, attempt: u32) -> Result<Reply, StateError> {
-        let Some(mut row) = self.task_row(task)? else { return Ok(unknown(task)) };
+    pub(super) fn assign(
+        &mut self,
+        task: &TaskId,
+        node: NodeId,
+        attempt: u32,
+    ) -> Result<Reply, StateError> {
+        let Some(mut row) = self.task_row(task)? else {
+            return Ok(unknown(task));
+        };
         let record = &mut row.record;
         if record.state != TaskState::Pending || attempt != record.attempts + 1 {
-            let why = format!("task {task} is {} after {} attempts", record.state, record.attempts);
+            let why = format!(
+                "task {task} is {} after {} attempts",
+                record.state, record.attempts
+            );
             return Ok(Reply::refused(Kind::Conflict, why));
         }
         if record.spec.not_after_ms <= self.meta.time_ms {
-            return Ok(Reply::refused(Kind::Timeout, format!("the time of task {task} is over")));
+            return Ok(Reply::refused(
+                Kind::Timeout,
+                format!("the time of task {task} is over"),
+            ));
         }
         // The index is the fence, so one entry cannot assign a task twice.
         if record.fence.is_some_and(|last| last.index >= self.index) {
-            return Ok(Reply::refused(Kind::Conflict, format!("task {task} had an attempt in this entry already")));
+            return Ok(Reply::refused(
+                Kind::Conflict,
+                format!("task {task} had an attempt in this entry already"),
+            ));
         }
         let Some(worker) = self.assignee(node)? else {
-            return Ok(Reply::refused(Kind::Conflict, format!("{node} takes no tasks")));
+            return Ok(Reply::refused(
+                Kind::Conflict,
+                format!("{node} takes no tasks"),
+            ));
         };
-        let fence = Fence { epoch: self.meta.epoch, index: self.index };
+        let fence = Fence {
+            epoch: self.meta.epoch,
+            index: self.index,
+        };
         record.state = TaskState::Assigned;
         record.attempts += 1;
         record.fence = Some(fence);
         record.node = Some(node);
         record.worker = Some(worker);
         self.save_task(row, Some(TaskState::Pending));
-        self.events.push(Event::TaskAssigned { id: *task, node, fence });
+        self.events.push(Event::TaskAssigned {
+            id: *task,
+            node,
+            fence,
+        });
         Ok(Reply::Assigned { task: *task, fence })
     }
 
@@ -222,20 +300,36 @@ impl EntryContext<'_, '_> {
         outcome: &Outcome,
         holders: &[NodeId],
     ) -> Result<Reply, StateError> {
-        let Some(mut row) = self.task_row(task)? else { return Ok(unknown(task)) };
+        let Some(mut row) = self.task_row(task)? else {
+            return Ok(unknown(task));
+        };
         let reported = (fence, digest(node, outcome));
         if row.told == Some(reported) {
-            let TaskRecord { state, changed_index, .. } = row.record;
-            return Ok(Reply::Completed { task: *task, state, index: changed_index });
+            let TaskRecord {
+                state,
+                changed_index,
+                ..
+            } = row.record;
+            return Ok(Reply::Completed {
+                task: *task,
+                state,
+                index: changed_index,
+            });
         }
         let record = &mut row.record;
-        if record.state != TaskState::Assigned || record.fence != Some(fence) || record.node != Some(node) {
+        if record.state != TaskState::Assigned
+            || record.fence != Some(fence)
+            || record.node != Some(node)
+        {
             return Ok(Reply::Stale);
         }
         match outcome {
             Outcome::Success { result, bytes } => {
                 if result.is_some() && self.meta.pins >= MAX_PINS {
-                    return Ok(Reply::refused(Kind::Busy, "no room for another pin; remove some"));
+                    return Ok(Reply::refused(
+                        Kind::Busy,
+                        "no room for another pin; remove some",
+                    ));
                 }
                 record.result = *result;
                 record.result_bytes = *bytes;
@@ -246,8 +340,13 @@ impl EntryContext<'_, '_> {
                     if holders.is_empty() {
                         holders = self.known_holders(&[node])?;
                     }
-                    let pin =
-                        PinRecord { cid, holders, task: Some(*task), index: self.index, time_ms: self.meta.time_ms };
+                    let pin = PinRecord {
+                        cid,
+                        holders,
+                        task: Some(*task),
+                        index: self.index,
+                        time_ms: self.meta.time_ms,
+                    };
                     self.put_pin(PinId(task.0), pin)?;
                 }
                 Ok(self.end(row, TaskState::Completed))
@@ -291,22 +390,42 @@ impl EntryContext<'_, '_> {
         if let Some((node, fence)) = attempt {
             self.events.push(Event::TaskRequeued { id, node, fence });
         }
-        Reply::Completed { task: id, state: TaskState::Pending, index: self.index }
+        Reply::Completed {
+            task: id,
+            state: TaskState::Pending,
+            index: self.index,
+        }
     }
 
     pub(super) fn cancel(&mut self, task: &TaskId) -> Result<Reply, StateError> {
-        let Some(row) = self.task_row(task)? else { return Ok(unknown(task)) };
-        let TaskRecord { state, changed_index, .. } = row.record;
+        let Some(row) = self.task_row(task)? else {
+            return Ok(unknown(task));
+        };
+        let TaskRecord {
+            state,
+            changed_index,
+            ..
+        } = row.record;
         if state.is_final() {
-            return Ok(Reply::Completed { task: *task, state, index: changed_index });
+            return Ok(Reply::Completed {
+                task: *task,
+                state,
+                index: changed_index,
+            });
         }
         Ok(self.end(row, TaskState::Cancelled))
     }
 
     /// Ends those of the attempts that still run with `error`; their tasks are pending at once.
-    pub(super) fn end_attempts(&mut self, attempts: &[(TaskId, Fence)], error: &str) -> Result<(), StateError> {
+    pub(super) fn end_attempts(
+        &mut self,
+        attempts: &[(TaskId, Fence)],
+        error: &str,
+    ) -> Result<(), StateError> {
         for (task, fence) in attempts {
-            let Some(mut row) = self.task_row(task)? else { continue };
+            let Some(mut row) = self.task_row(task)? else {
+                continue;
+            };
             if row.record.state == TaskState::Assigned && row.record.fence == Some(*fence) {
                 row.record.error = Some(error.into());
                 self.retry_or_fail(row, true, 0);
@@ -315,12 +434,20 @@ impl EntryContext<'_, '_> {
         Ok(())
     }
 
-    pub(super) fn expire(&mut self, leases: &[(TaskId, Fence)], tasks: &[TaskId]) -> Result<Reply, StateError> {
+    pub(super) fn expire(
+        &mut self,
+        leases: &[(TaskId, Fence)],
+        tasks: &[TaskId],
+    ) -> Result<Reply, StateError> {
         self.end_attempts(leases, "the lease ran out")?;
         for task in tasks {
-            let Some(mut row) = self.task_row(task)? else { continue };
+            let Some(mut row) = self.task_row(task)? else {
+                continue;
+            };
             if !row.record.state.is_final() && row.record.spec.not_after_ms <= self.meta.time_ms {
-                row.record.error.get_or_insert_with(|| "its time was over before it was done".into());
+                row.record
+                    .error
+                    .get_or_insert_with(|| "its time was over before it was done".into());
                 self.end(row, TaskState::TimedOut);
             }
         }
@@ -329,7 +456,10 @@ impl EntryContext<'_, '_> {
 
     /// Deletes an ended task with its index rows and the pin of its result.
     pub(super) fn delete_task(&mut self, record: &TaskRecord) -> Result<(), StateError> {
-        self.view.delete(TASK_STATES, state_key(record.state, record.accepted_index, &record.id));
+        self.view.delete(
+            TASK_STATES,
+            state_key(record.state, record.accepted_index, &record.id),
+        );
         if let Some(key) = prune_key(record) {
             self.view.delete(TASK_STATES, key);
         }
@@ -338,7 +468,9 @@ impl EntryContext<'_, '_> {
         self.view.delete(TASKS, spec_key(&record.id));
         self.meta.tasks = self.meta.tasks.saturating_sub(1);
         let pin = PinId(record.id.0);
-        if let Some(result) = get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id)) {
+        if let Some(result) =
+            get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id))
+        {
             self.remove_pin(pin, &result);
         }
         Ok(())
@@ -346,11 +478,17 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn forget_tasks(&mut self, before_ms: u64) -> Result<Reply, StateError> {
         let before = before_ms.min(self.meta.time_ms).to_be_bytes();
-        for (key, _) in self.view.range(TASK_ENDS, &[], Some(&before), FORGET_BATCH)? {
+        for (key, _) in self
+            .view
+            .range(TASK_ENDS, &[], Some(&before), FORGET_BATCH)?
+        {
             let id: [u8; 32] = key
                 .get(8..)
                 .and_then(|id| id.try_into().ok())
-                .ok_or_else(|| StateError::Damaged { table: TASK_ENDS, reason: "a key that is no id".into() })?;
+                .ok_or_else(|| StateError::Damaged {
+                    table: TASK_ENDS,
+                    reason: "a key that is no id".into(),
+                })?;
             if let Some(row) = self.task_row(&TaskId(id))? {
                 self.delete_task(&row.record)?;
             }

@@ -12,7 +12,13 @@ pub trait StateRead {
     /// The value of a key.
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StateError>;
     /// At most `limit` rows with `from <= key < to` in ascending order; `None` has no end.
-    fn range(&self, table: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError>;
+    fn range(
+        &self,
+        table: &'static str,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StateError>;
 }
 
 impl<T: StateRead + ?Sized> StateRead for &T {
@@ -20,7 +26,13 @@ impl<T: StateRead + ?Sized> StateRead for &T {
         (**self).get(table, key)
     }
 
-    fn range(&self, table: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
+    fn range(
+        &self,
+        table: &'static str,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StateError> {
         (**self).range(table, from, to, limit)
     }
 }
@@ -44,17 +56,27 @@ impl<'a> Overlay<'a> {
     }
 
     pub(crate) fn with_cache(base: &'a dyn StateRead, tasks: TaskCache) -> Self {
-        Overlay { base, changes: BTreeMap::new(), tasks }
+        Overlay {
+            base,
+            changes: BTreeMap::new(),
+            tasks,
+        }
     }
 
     /// Sets a key.
     pub fn put(&mut self, table: &'static str, key: impl Into<Vec<u8>>, value: Vec<u8>) {
-        self.changes.entry(table).or_default().insert(key.into(), Some(value));
+        self.changes
+            .entry(table)
+            .or_default()
+            .insert(key.into(), Some(value));
     }
 
     /// Deletes a key.
     pub fn delete(&mut self, table: &'static str, key: impl Into<Vec<u8>>) {
-        self.changes.entry(table).or_default().insert(key.into(), None);
+        self.changes
+            .entry(table)
+            .or_default()
+            .insert(key.into(), None);
     }
 
     /// Deletes a key that was set only once. If that was in this overlay, the base never hears of it.
@@ -77,7 +99,9 @@ impl<'a> Overlay<'a> {
 
     /// The changes by table and key, to be committed at once.
     pub fn into_changes(self) -> Vec<Change> {
-        let flat = |(table, keys): (&'static str, BTreeMap<_, _>)| keys.into_iter().map(move |(k, v)| (table, k, v));
+        let flat = |(table, keys): (&'static str, BTreeMap<_, _>)| {
+            keys.into_iter().map(move |(k, v)| (table, k, v))
+        };
         self.changes.into_iter().flat_map(flat).collect()
     }
 }
@@ -90,17 +114,31 @@ impl StateRead for Overlay<'_> {
         }
     }
 
-    fn range(&self, table: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
-        let Some(keys) = self.changes.get(table) else { return self.base.range(table, from, to, limit) };
+    fn range(
+        &self,
+        table: &'static str,
+        from: &[u8],
+        to: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StateError> {
+        let Some(keys) = self.changes.get(table) else {
+            return self.base.range(table, from, to, limit);
+        };
         if to.is_some_and(|to| to <= from) {
             return Ok(Vec::new());
         }
         let end = to.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
         let bounds = (std::ops::Bound::Included(from), end);
         // Each deleted key may hide a row of the base, so that many more are read.
-        let hidden = keys.range::<[u8], _>(bounds).filter(|(_, v)| v.is_none()).count();
-        let mut rows: BTreeMap<_, _> =
-            self.base.range(table, from, to, limit.saturating_add(hidden))?.into_iter().collect();
+        let hidden = keys
+            .range::<[u8], _>(bounds)
+            .filter(|(_, v)| v.is_none())
+            .count();
+        let mut rows: BTreeMap<_, _> = self
+            .base
+            .range(table, from, to, limit.saturating_add(hidden))?
+            .into_iter()
+            .collect();
         for (key, value) in keys.range::<[u8], _>(bounds) {
             match value {
                 Some(value) => rows.insert(key.clone(), value.clone()),

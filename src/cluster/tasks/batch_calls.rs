@@ -54,33 +54,62 @@ pub(crate) struct Ticket {
 
 pub(crate) fn enqueue(author: &Submitter, calls: Vec<Call>) -> Vec<Ticket> {
     let answers = author.calls.push(calls.iter().cloned());
-    calls.into_iter().zip(answers).map(|(call, answer)| Ticket { call, answer }).collect()
+    calls
+        .into_iter()
+        .zip(answers)
+        .map(|(call, answer)| Ticket { call, answer })
+        .collect()
 }
 
 impl Ticket {
     /// The verified receipt of the task's acceptance.
-    pub async fn receipt(self, author: &Arc<Submitter>, limit: Duration) -> Result<Receipt, ClusterError> {
+    pub async fn receipt(
+        self,
+        author: &Arc<Submitter>,
+        limit: Duration,
+    ) -> Result<Receipt, ClusterError> {
         let began = time::timer_now();
         match timeout(limit / 2, self.answer).await {
             Ok(Ok(Answer::Receipt(receipt))) => Ok(*receipt),
             Ok(Ok(Answer::Refused(error))) => Err(error.into()),
-            _ => Box::pin(send_alone(author, &self.call.spec, limit.saturating_sub(began.elapsed()))).await,
+            _ => {
+                Box::pin(send_alone(
+                    author,
+                    &self.call.spec,
+                    limit.saturating_sub(began.elapsed()),
+                ))
+                .await
+            }
         }
     }
 
     /// The task's record at its end, or as it is after the time to wait.
-    pub async fn record(self, author: &Arc<Submitter>, limit: Duration) -> Result<TaskRecord, ClusterError> {
-        let Call { task, spec, wait_ms } = self.call;
+    pub async fn record(
+        self,
+        author: &Arc<Submitter>,
+        limit: Duration,
+    ) -> Result<TaskRecord, ClusterError> {
+        let Call {
+            task,
+            spec,
+            wait_ms,
+        } = self.call;
         let wait_ms = wait_ms.unwrap_or(0);
         let wait = Duration::from_millis(wait_ms.into());
         let began = time::timer_now();
 
         match timeout(limit / 2 + wait, self.answer).await {
-            Ok(Ok(Answer::Progress(progress))) => return Ok(progress.into_record(task, Arc::unwrap_or_clone(spec))),
+            Ok(Ok(Answer::Progress(progress))) => {
+                return Ok(progress.into_record(task, Arc::unwrap_or_clone(spec)));
+            }
             Ok(Ok(Answer::Refused(error))) => return Err(error.into()),
             Ok(Ok(Answer::Unsupported)) => {
-                let request = RpcRequest::Run { spec: Box::new(TaskSpec::clone(&spec)), wait_ms };
-                if let Some(RpcResponse::Task(Some(record))) = Box::pin(author.link.try_pipelined(request, limit)).await
+                let request = RpcRequest::Run {
+                    spec: Box::new(TaskSpec::clone(&spec)),
+                    wait_ms,
+                };
+                if let Some(RpcResponse::Task(Some(record))) =
+                    Box::pin(author.link.try_pipelined(request, limit)).await
                 {
                     return Ok(*record);
                 }
@@ -98,8 +127,14 @@ impl Ticket {
     }
 }
 
-async fn send_alone(author: &Arc<Submitter>, spec: &TaskSpec, limit: Duration) -> Result<Receipt, ClusterError> {
-    let signed = spec.clone().sign(author.link.certificate(), author.link.repo.keypair())?;
+async fn send_alone(
+    author: &Arc<Submitter>,
+    spec: &TaskSpec,
+    limit: Duration,
+) -> Result<Receipt, ClusterError> {
+    let signed = spec
+        .clone()
+        .sign(author.link.certificate(), author.link.repo.keypair())?;
     Ok(submit::send(author, signed, limit).await?.accepted)
 }
 
@@ -115,12 +150,18 @@ pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call, Answer>
 
         let mut by_wait: BTreeMap<Option<u32>, Items<Call, Answer>> = BTreeMap::new();
         for (call, answer) in due {
-            by_wait.entry(call.wait_ms).or_default().push((call, answer));
+            by_wait
+                .entry(call.wait_ms)
+                .or_default()
+                .push((call, answer));
         }
 
         for (wait_ms, calls) in by_wait {
             for calls in batch::divide(calls, |(call, _)| call.spec.max_bytes()) {
-                author.link.tasks.spawn("batch of tasks", send(author.link.clone(), master, calls, wait_ms));
+                author.link.tasks.spawn(
+                    "batch of tasks",
+                    send(author.link.clone(), master, calls, wait_ms),
+                );
             }
         }
     }
@@ -131,13 +172,24 @@ fn master_for_batches(link: &Link) -> Option<PeerId> {
     if link.master.is_some() {
         return Some(link.peer);
     }
-    link.candidates(None).first().copied().filter(|master| link.net.peers().speaks(master, PROTOCOL_1_4))
+    link.candidates(None)
+        .first()
+        .copied()
+        .filter(|master| link.net.peers().speaks(master, PROTOCOL_1_4))
 }
 
 /// Sends one batch, and asks again for the tasks that have not ended with the first ones.
-async fn send(link: Arc<Link>, master: PeerId, mut calls: Items<Call, Answer>, wait_ms: Option<u32>) {
+async fn send(
+    link: Arc<Link>,
+    master: PeerId,
+    mut calls: Items<Call, Answer>,
+    wait_ms: Option<u32>,
+) {
     let deadline = time::timer_now() + Duration::from_millis(wait_ms.unwrap_or(0).into());
-    let specs = calls.iter().map(|(call, _)| TaskSpec::clone(&call.spec)).collect();
+    let specs = calls
+        .iter()
+        .map(|(call, _)| TaskSpec::clone(&call.spec))
+        .collect();
     let mut request = match wait_ms {
         Some(wait_ms) => BatchRequest::Run { specs, wait_ms },
         None => BatchRequest::Submit(specs),
@@ -145,7 +197,9 @@ async fn send(link: Arc<Link>, master: PeerId, mut calls: Items<Call, Answer>, w
 
     loop {
         let asked = calls.len();
-        let Some(response) = ask(&link, master, request).await else { return };
+        let Some(response) = ask(&link, master, request).await else {
+            return;
+        };
         calls = deliver(&link, calls, response);
         if calls.is_empty() || calls.len() == asked || wait_ms.is_none() {
             return;
@@ -153,7 +207,10 @@ async fn send(link: Arc<Link>, master: PeerId, mut calls: Items<Call, Answer>, w
 
         let left = deadline.saturating_duration_since(time::timer_now());
         let tasks = calls.iter().map(|(call, _)| call.task).collect();
-        request = BatchRequest::Wait { tasks, wait_ms: left.as_millis() as u32 };
+        request = BatchRequest::Wait {
+            tasks,
+            wait_ms: left.as_millis() as u32,
+        };
     }
 }
 
@@ -161,8 +218,14 @@ async fn ask(link: &Link, master: PeerId, request: BatchRequest) -> Option<Batch
     let count = request.count();
     let limit = REQUEST_TIMEOUT + Duration::from_millis(request.wait_ms().unwrap_or(0).into());
     let response = match link.master {
-        Some(_) => link.call_any_master(RpcRequest::Batch(request), limit).await.ok()?,
-        None => link.try_pipelined_at(master, RpcRequest::Batch(request), limit).await?,
+        Some(_) => link
+            .call_any_master(RpcRequest::Batch(request), limit)
+            .await
+            .ok()?,
+        None => {
+            link.try_pipelined_at(master, RpcRequest::Batch(request), limit)
+                .await?
+        }
     };
 
     match response {
@@ -172,8 +235,14 @@ async fn ask(link: &Link, master: PeerId, request: BatchRequest) -> Option<Batch
 }
 
 /// Answers the callers whose tasks are settled; returns those that wait for accepted ones.
-fn deliver(link: &Link, calls: Items<Call, Answer>, response: BatchResponse) -> Items<Call, Answer> {
-    let receipts = response.receipts.and_then(|batch| batch.into_receipts(&link.cluster, link.clock.now_ms()).ok());
+fn deliver(
+    link: &Link,
+    calls: Items<Call, Answer>,
+    response: BatchResponse,
+) -> Items<Call, Answer> {
+    let receipts = response
+        .receipts
+        .and_then(|batch| batch.into_receipts(&link.cluster, link.clock.now_ms()).ok());
     let mut receipts = receipts.into_iter().flatten();
 
     let mut waiting = Vec::new();
@@ -182,7 +251,10 @@ fn deliver(link: &Link, calls: Items<Call, Answer>, response: BatchResponse) -> 
             TaskAnswer::Progress(progress) => Answer::Progress(progress),
             TaskAnswer::Error(error) if is_final(link, &error) => Answer::Refused(error),
             TaskAnswer::Error(_) => continue,
-            TaskAnswer::Accepted => match receipts.next().filter(|receipt| receipt.body.task() == call.task) {
+            TaskAnswer::Accepted => match receipts
+                .next()
+                .filter(|receipt| receipt.body.task() == call.task)
+            {
                 Some(receipt) => Answer::Receipt(Box::new(receipt)),
                 None => {
                     waiting.push((call, caller));

@@ -43,7 +43,10 @@ impl Buckets {
                 return false;
             }
         }
-        let bucket = self.map.entry(publisher).or_insert(Bucket { tokens: BURST, at_ms: now_ms });
+        let bucket = self.map.entry(publisher).or_insert(Bucket {
+            tokens: BURST,
+            at_ms: now_ms,
+        });
         bucket.refill(now_ms);
         let enough = bucket.tokens >= cost;
         if enough {

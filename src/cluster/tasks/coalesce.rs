@@ -24,7 +24,10 @@ pub(super) struct Queue<T, A> {
 impl<T, A> Queue<T, A> {
     pub fn new() -> Self {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED);
-        Queue { sender, receiver: Mutex::new(Some(receiver)) }
+        Queue {
+            sender,
+            receiver: Mutex::new(Some(receiver)),
+        }
     }
 
     /// Queues items that stay together. Their answers fail if the queue is full or the membership has ended.
@@ -41,8 +44,14 @@ impl<T, A> Queue<T, A> {
 
     /// The receiving end, which pauses for `linger` after concurrent submissions.
     pub fn batches(&self, linger: Duration) -> Batches<T, A> {
-        let receiver = lock(&self.receiver).take().expect("a membership starts one reader");
-        Batches { receiver, linger, is_loaded: false }
+        let receiver = lock(&self.receiver)
+            .take()
+            .expect("a membership starts one reader");
+        Batches {
+            receiver,
+            linger,
+            is_loaded: false,
+        }
     }
 }
 

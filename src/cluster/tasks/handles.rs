@@ -53,10 +53,14 @@ impl Submitter {
     /// Sends queued specs until the membership ends.
     pub(crate) fn start(self: &Arc<Self>) {
         let specs = self.specs.batches(publisher::LINGER);
-        self.link.tasks.spawn("own task specs", publisher::run(self.clone(), specs));
+        self.link
+            .tasks
+            .spawn("own task specs", publisher::run(self.clone(), specs));
 
         let calls = self.calls.batches(batch_calls::LINGER);
-        self.link.tasks.spawn("own task calls", batch_calls::run(self.clone(), calls));
+        self.link
+            .tasks
+            .spawn("own task calls", batch_calls::run(self.clone(), calls));
     }
 }
 
@@ -92,10 +96,18 @@ pub struct TaskServer {
 
 impl TaskServer {
     /// Asks the leader task, which answers only on the leader.
-    pub async fn ask<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> LeaderMsg) -> Result<T, ClusterError> {
+    pub async fn ask<T>(
+        &self,
+        message: impl FnOnce(oneshot::Sender<T>) -> LeaderMsg,
+    ) -> Result<T, ClusterError> {
         let (answer, reply) = oneshot::channel();
-        self.leader_task.send(message(answer)).await.map_err(|_| ClusterError::Stopped)?;
-        reply.await.map_err(|_| ClusterError::NoLeader { reason: "the masters are electing a leader".into() })
+        self.leader_task
+            .send(message(answer))
+            .await
+            .map_err(|_| ClusterError::Stopped)?;
+        reply.await.map_err(|_| ClusterError::NoLeader {
+            reason: "the masters are electing a leader".into(),
+        })
     }
 
     /// Proposes requests, on the leader. A submission goes through the leader's task, which may assign the task to a

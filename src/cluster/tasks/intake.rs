@@ -9,8 +9,8 @@ use super::{
     bucket::Buckets,
     leader::LeaderMsg,
     topics::{
-        Audience, batches_topic, read_batch, read_receipts_of, read_refusals, refusals_topic, submissions_topic,
-        tasks_topic, time_of_check, unpack, verify_spec,
+        Audience, batches_topic, read_batch, read_receipts_of, read_refusals, refusals_topic,
+        submissions_topic, tasks_topic, time_of_check, unpack, verify_spec,
     },
 };
 use crate::base::{HasKind, Kind};
@@ -61,7 +61,9 @@ async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
         true => (submissions_topic(&link.cluster), SUBMISSION_COST),
         false => (tasks_topic(&link.cluster), 1.0),
     };
-    let Some(mut incoming) = subscribe(link, &topic).await else { return };
+    let Some(mut incoming) = subscribe(link, &topic).await else {
+        return;
+    };
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
         let judged = judge(&submitter, &message, masters_only, &mut |specs| {
@@ -74,7 +76,11 @@ async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
                 for signed in specs.into_iter().filter(|_| submitter.server.is_some()) {
                     tell_leader(
                         &submitter,
-                        LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed), masters_only },
+                        LeaderMsg::Spec {
+                            task: signed.spec.id(),
+                            signed: Box::new(signed),
+                            masters_only,
+                        },
                     );
                 }
             }
@@ -103,11 +109,27 @@ fn judge(
         MessageVerdict::Rejected
     };
     // Only for a member's own message: another peer could have altered the signature.
-    let refuse = |SignedSpec { spec, certificate, .. }: &SignedSpec, kind, why| {
+    let refuse = |SignedSpec {
+                      spec, certificate, ..
+                  }: &SignedSpec,
+                  kind,
+                  why| {
         if spec.author == message.author
-            && certificate.verify_shown_by(spec.author, cluster, certificate.issued_ms).is_ok()
+            && certificate
+                .verify_shown_by(spec.author, cluster, certificate.issued_ms)
+                .is_ok()
         {
-            tell_leader(submitter, LeaderMsg::Refuse(spec.author, RefusalBody { task: spec.id(), kind, message: why }));
+            tell_leader(
+                submitter,
+                LeaderMsg::Refuse(
+                    spec.author,
+                    RefusalBody {
+                        task: spec.id(),
+                        kind,
+                        message: why,
+                    },
+                ),
+            );
         }
     };
     if !allow(1) {
@@ -115,14 +137,23 @@ fn judge(
     }
     let specs: Vec<SignedSpec> = unpack(&message.data).map_err(rejected)?;
     if !allow(specs.len() - 1) {
-        refuse(&specs[0], Kind::Busy, "its author publishes too many tasks a second".into());
+        refuse(
+            &specs[0],
+            Kind::Busy,
+            "its author publishes too many tasks a second".into(),
+        );
         return Err(MessageVerdict::Ignored);
     }
     for signed in &specs {
         // On the common topic, members of earlier releases must come to the same verdict.
-        verify_spec(signed, masters_only.then_some(message.author), cluster, now_ms)
-            .inspect_err(|e| refuse(signed, e.kind(), e.to_string()))
-            .map_err(rejected)?;
+        verify_spec(
+            signed,
+            masters_only.then_some(message.author),
+            cluster,
+            now_ms,
+        )
+        .inspect_err(|e| refuse(signed, e.kind(), e.to_string()))
+        .map_err(rejected)?;
         submitter.link.note_member(&signed.certificate);
     }
     Ok(specs)
@@ -131,11 +162,16 @@ fn judge(
 /// Hands the specs of valid batches to the leader task, on a master.
 async fn batches(submitter: Arc<Submitter>) {
     let link = &submitter.link;
-    let Some(mut incoming) = subscribe(link, &batches_topic(&link.cluster)).await else { return };
+    let Some(mut incoming) = subscribe(link, &batches_topic(&link.cluster)).await else {
+        return;
+    };
 
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let leads = submitter.server.as_ref().is_some_and(|server| server.raft.watch().borrow().is_leader);
+        let leads = submitter
+            .server
+            .as_ref()
+            .is_some_and(|server| server.raft.watch().borrow().is_leader);
         if !leads && message.data.len() > MAX_FOLLOWED_BYTES {
             message.ignore();
             continue;
@@ -174,16 +210,41 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
     }
     link.note_member(certificate);
 
-    let refuse =
-        |task, kind, message| tell_leader(submitter, LeaderMsg::Refuse(author, RefusalBody { task, kind, message }));
+    let refuse = |task, kind, message| {
+        tell_leader(
+            submitter,
+            LeaderMsg::Refuse(
+                author,
+                RefusalBody {
+                    task,
+                    kind,
+                    message,
+                },
+            ),
+        )
+    };
     if !buckets.take(author, (specs.len() - 1) as f64 * BATCHED_COST, boot_ms()) {
-        refuse(*first, Kind::Busy, "its author publishes too many tasks a second".into());
+        refuse(
+            *first,
+            Kind::Busy,
+            "its author publishes too many tasks a second".into(),
+        );
         return MessageVerdict::Ignored;
     }
 
     for (task, signed) in specs {
-        match signed.spec.check(&link.cluster, time_of_check(&signed.spec, now_ms)) {
-            Ok(()) => tell_leader(submitter, LeaderMsg::Spec { task, signed: Box::new(signed), masters_only: true }),
+        match signed
+            .spec
+            .check(&link.cluster, time_of_check(&signed.spec, now_ms))
+        {
+            Ok(()) => tell_leader(
+                submitter,
+                LeaderMsg::Spec {
+                    task,
+                    signed: Box::new(signed),
+                    masters_only: true,
+                },
+            ),
             Err(e) => refuse(task, e.kind(), e.to_string()),
         }
     }
@@ -192,7 +253,11 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
 
 /// Does nothing unless this member is a master. A full queue drops the message: the author publishes its spec again.
 fn tell_leader(submitter: &Submitter, message: LeaderMsg) {
-    if submitter.server.as_ref().is_some_and(|server| server.leader_task.try_send(message).is_err()) {
+    if submitter
+        .server
+        .as_ref()
+        .is_some_and(|server| server.leader_task.try_send(message).is_err())
+    {
         tracing::debug!("the leader task's queue is full; a spec is dropped");
     }
 }
@@ -200,16 +265,25 @@ fn tell_leader(submitter: &Submitter, message: LeaderMsg) {
 /// Validates receipts and refusals, and stores them.
 pub async fn receipts(submitter: Arc<Submitter>) {
     let own = Audience::Author(submitter.link.peer);
-    futures::join!(receipts_for(&submitter, own), receipts_for(&submitter, Audience::Everyone), refusals(&submitter));
+    futures::join!(
+        receipts_for(&submitter, own),
+        receipts_for(&submitter, Audience::Everyone),
+        refusals(&submitter)
+    );
 }
 
 async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
-    let Some(mut incoming) = subscribe(link, &refusals_topic(&link.cluster, link.peer)).await else { return };
+    let Some(mut incoming) = subscribe(link, &refusals_topic(&link.cluster, link.peer)).await
+    else {
+        return;
+    };
     while let Some(message) = incoming.recv().await {
         match read_refusals(&message.data, &link.cluster, link.clock.now_ms()) {
             Ok(refusals) => {
                 message.accept();
-                refusals.into_iter().for_each(|refusal| receipts.note_refusal(refusal.body));
+                refusals
+                    .into_iter()
+                    .for_each(|refusal| receipts.note_refusal(refusal.body));
             }
             Err(_) => message.reject(),
         }
@@ -217,17 +291,32 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
 }
 
 async fn receipts_for(submitter: &Submitter, audience: Audience) {
-    let Some(mut incoming) = subscribe(&submitter.link, &audience.topic(&submitter.link.cluster)).await else { return };
+    let Some(mut incoming) =
+        subscribe(&submitter.link, &audience.topic(&submitter.link.cluster)).await
+    else {
+        return;
+    };
     while let Some(message) = incoming.recv().await {
         let publisher = (audience != Audience::Everyone).then_some(message.author);
-        match read_receipts_of(publisher, &message.data, &submitter.link.cluster, submitter.link.clock.now_ms()) {
+        match read_receipts_of(
+            publisher,
+            &message.data,
+            &submitter.link.cluster,
+            submitter.link.clock.now_ms(),
+        ) {
             Err(e) => {
                 tracing::debug!(author = %message.author, via = %message.via, "a receipt message is refused: {e}");
-                submitter.link.metrics.judged(RECEIPTS, MessageVerdict::Rejected);
+                submitter
+                    .link
+                    .metrics
+                    .judged(RECEIPTS, MessageVerdict::Rejected);
                 message.reject();
             }
             Ok(receipts) => {
-                submitter.link.metrics.judged(RECEIPTS, MessageVerdict::Accepted);
+                submitter
+                    .link
+                    .metrics
+                    .judged(RECEIPTS, MessageVerdict::Accepted);
                 message.accept();
                 for receipt in receipts {
                     submitter.receipts.note(receipt);

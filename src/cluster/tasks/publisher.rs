@@ -42,7 +42,9 @@ impl Publication {
     fn signed(&self, link: &Link) -> Result<SignedSpec, ClusterError> {
         match self {
             Publication::Signed(signed) => Ok(SignedSpec::clone(signed)),
-            Publication::Own(spec) => Ok(TaskSpec::clone(spec).sign(link.certificate(), link.repo.keypair())?),
+            Publication::Own(spec) => {
+                Ok(TaskSpec::clone(spec).sign(link.certificate(), link.repo.keypair())?)
+            }
         }
     }
 }
@@ -51,7 +53,10 @@ impl Publication {
 pub(crate) type Sent = oneshot::Receiver<bool>;
 
 /// Queues specs of this member, which go to the masters alone if possible.
-pub(crate) fn enqueue(author: &Submitter, specs: impl IntoIterator<Item = Publication>) -> Vec<Sent> {
+pub(crate) fn enqueue(
+    author: &Submitter,
+    specs: impl IntoIterator<Item = Publication>,
+) -> Vec<Sent> {
     author.specs.push(specs)
 }
 
@@ -107,10 +112,17 @@ async fn publish_batch(author: &Submitter, specs: Vec<TaskSpec>) -> Result<bool,
             hand_over(author, task, signed, true).await?;
         }
     }
-    Ok(publish(link, &batches_topic(&link.cluster), vec![payload]).await? || author.server.is_some())
+    Ok(
+        publish(link, &batches_topic(&link.cluster), vec![payload]).await?
+            || author.server.is_some(),
+    )
 }
 
-async fn publish_signed(author: &Submitter, specs: Vec<SignedSpec>, masters_only: bool) -> Result<bool, ClusterError> {
+async fn publish_signed(
+    author: &Submitter,
+    specs: Vec<SignedSpec>,
+    masters_only: bool,
+) -> Result<bool, ClusterError> {
     let link = &author.link;
     if author.server.is_some() {
         for signed in &specs {
@@ -118,7 +130,11 @@ async fn publish_signed(author: &Submitter, specs: Vec<SignedSpec>, masters_only
         }
     }
 
-    let topic = if masters_only { topic(link).await } else { tasks_topic(&link.cluster) };
+    let topic = if masters_only {
+        topic(link).await
+    } else {
+        tasks_topic(&link.cluster)
+    };
     Ok(publish(link, &topic, Payload::pack(specs, random::u64)).await? || author.server.is_some())
 }
 
@@ -129,35 +145,68 @@ async fn hand_over(
     signed: SignedSpec,
     masters_only: bool,
 ) -> Result<(), ClusterError> {
-    let Some(server) = &author.server else { return Ok(()) };
-    let message = LeaderMsg::Spec { task, signed: Box::new(signed), masters_only };
-    server.leader_task.send(message).await.map_err(|_| ClusterError::Stopped)
+    let Some(server) = &author.server else {
+        return Ok(());
+    };
+    let message = LeaderMsg::Spec {
+        task,
+        signed: Box::new(signed),
+        masters_only,
+    };
+    server
+        .leader_task
+        .send(message)
+        .await
+        .map_err(|_| ClusterError::Stopped)
 }
 
 /// Whether the leader and all other connected masters subscribe to batches, which those of earlier releases do not.
 async fn masters_take_batches(link: &Link) -> bool {
-    let subscribers = link.net.gossip().subscribers(&batches_topic(&link.cluster)).await;
+    let subscribers = link
+        .net
+        .gossip()
+        .subscribers(&batches_topic(&link.cluster))
+        .await;
     let leader = link.leader();
 
     let hears = |master| master == link.peer || subscribers.contains(&master);
-    let is_absent = |master| leader.is_some_and(|leader| leader != master) && !link.net.peers().is_connected(&master);
-    link.masters().iter().all(|master| hears(master.peer) || is_absent(master.peer))
+    let is_absent = |master| {
+        leader.is_some_and(|leader| leader != master) && !link.net.peers().is_connected(&master)
+    };
+    link.masters()
+        .iter()
+        .all(|master| hears(master.peer) || is_absent(master.peer))
 }
 
 /// The masters' topic needs a connection to the leader, since no member forwards its answers.
 async fn topic(link: &Link) -> String {
-    if reaches(link, link.leader()).await { submissions_topic(&link.cluster) } else { tasks_topic(&link.cluster) }
+    if reaches(link, link.leader()).await {
+        submissions_topic(&link.cluster)
+    } else {
+        tasks_topic(&link.cluster)
+    }
 }
 
 /// Whether the masters' topic reaches this master directly, or without one all of them.
 pub async fn reaches(link: &Link, master: Option<PeerId>) -> bool {
-    let subscribers = link.net.gossip().subscribers(&submissions_topic(&link.cluster)).await;
+    let subscribers = link
+        .net
+        .gossip()
+        .subscribers(&submissions_topic(&link.cluster))
+        .await;
     let hears = |master| master == link.peer || subscribers.contains(&master);
-    master.map_or_else(|| link.masters().iter().all(|master| hears(master.peer)), hears)
+    master.map_or_else(
+        || link.masters().iter().all(|master| hears(master.peer)),
+        hears,
+    )
 }
 
 /// Publishes messages; false if no peer received any.
-pub async fn publish(link: &Link, topic: &str, payloads: Vec<Vec<u8>>) -> Result<bool, ClusterError> {
+pub async fn publish(
+    link: &Link,
+    topic: &str,
+    payloads: Vec<Vec<u8>>,
+) -> Result<bool, ClusterError> {
     let mut received = false;
     for payload in payloads {
         match link.net.gossip().publish(topic, payload).await {

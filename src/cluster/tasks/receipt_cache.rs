@@ -85,8 +85,14 @@ impl UnacceptedSpecs {
     }
 
     fn forget_old(&mut self, now_ms: u64) {
-        self.specs.retain(|_, (at, _)| now_ms.saturating_sub(*at) < REMEMBER_MS);
-        self.next_expiry_ms = self.specs.values().map(|(at, _)| at + REMEMBER_MS).min().unwrap_or(0);
+        self.specs
+            .retain(|_, (at, _)| now_ms.saturating_sub(*at) < REMEMBER_MS);
+        self.next_expiry_ms = self
+            .specs
+            .values()
+            .map(|(at, _)| at + REMEMBER_MS)
+            .min()
+            .unwrap_or(0);
     }
 
     /// The specs that a new leader should propose.
@@ -105,7 +111,12 @@ mod tests {
     fn certificate() -> (ClusterKey, Keypair, crate::cluster::Certificate) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let cluster = ClusterKey::from_seed([9; 32]);
-        let subject = Subject { peer_key: key.public(), node: None, role: Role::Master, epoch: 1 };
+        let subject = Subject {
+            peer_key: key.public(),
+            node: None,
+            role: Role::Master,
+            epoch: 1,
+        };
         let certificate = cluster.certify(subject, 0);
         (cluster, key, certificate)
     }
@@ -113,14 +124,23 @@ mod tests {
     #[test]
     fn the_first_receipt_of_each_type_is_kept_and_the_cache_is_bounded() {
         let (_, _, certificate) = certificate();
-        let receipt = |body| Receipt { body, certificate: certificate.clone(), signature: Vec::new() };
+        let receipt = |body| Receipt {
+            body,
+            certificate: certificate.clone(),
+            signature: Vec::new(),
+        };
         let task = |n: u32| {
             let mut id = [0; 32];
             id[..4].copy_from_slice(&n.to_be_bytes());
             TaskId(id)
         };
         let mut cache = ReceiptCache::default();
-        let accepted = |n, log_index| receipt(ReceiptBody::Accepted { task: task(n), log_index });
+        let accepted = |n, log_index| {
+            receipt(ReceiptBody::Accepted {
+                task: task(n),
+                log_index,
+            })
+        };
         assert!(cache.note(accepted(0, 1)));
         assert!(!cache.note(accepted(0, 2)));
         let outcome = receipt(ReceiptBody::Outcome {
@@ -132,7 +152,13 @@ mod tests {
             log_index: 3,
         });
         assert!(cache.note(outcome.clone()));
-        assert_eq!(cache.get(&task(0)), TaskReceipts { accepted: Some(accepted(0, 1)), outcome: Some(outcome) });
+        assert_eq!(
+            cache.get(&task(0)),
+            TaskReceipts {
+                accepted: Some(accepted(0, 1)),
+                outcome: Some(outcome)
+            }
+        );
         for n in 1..=MAX_TASKS as u32 {
             cache.note(accepted(n, 1));
         }

@@ -44,7 +44,10 @@ impl ReceiptWaiters {
 
     /// The latest refusal of a task.
     pub(crate) fn refusal(&self, task: &TaskId) -> Option<RefusalBody> {
-        lock(&self.refusals).iter().find(|refusal| refusal.task == *task).cloned()
+        lock(&self.refusals)
+            .iter()
+            .find(|refusal| refusal.task == *task)
+            .cloned()
     }
 
     /// The receipts of a task that have arrived.

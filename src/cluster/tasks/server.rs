@@ -14,8 +14,8 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::model::{
-    Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, refused,
-    reports::TaskOutput, spec::check_author, storage,
+    Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec,
+    TaskState, refused, reports::TaskOutput, spec::check_author, storage,
 };
 use crate::cluster::state::{Command, Event, Reply};
 
@@ -40,14 +40,33 @@ pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec)
     } else {
         signed.verify(&server.link.cluster, server.link.log_ms())?
     };
-    check_author(signed.certificate.role, &signed.spec.kind).map_err(|why| refused(Kind::Denied, why))?;
+    check_author(signed.certificate.role, &signed.spec.kind)
+        .map_err(|why| refused(Kind::Denied, why))?;
 
-    match server.link.propose_one(Command::Submit { task, spec: signed.spec }, LOG_LIMIT).await? {
+    match server
+        .link
+        .propose_one(
+            Command::Submit {
+                task,
+                spec: signed.spec,
+            },
+            LOG_LIMIT,
+        )
+        .await?
+    {
         Reply::Task { id, index, .. } => {
-            let body = ReceiptBody::Accepted { task: id, log_index: index };
-            Ok(RpcResponse::Receipt(Box::new(body.sign(server.link.certificate(), server.link.repo.keypair())?)))
+            let body = ReceiptBody::Accepted {
+                task: id,
+                log_index: index,
+            };
+            Ok(RpcResponse::Receipt(Box::new(body.sign(
+                server.link.certificate(),
+                server.link.repo.keypair(),
+            )?)))
         }
-        other => Err(ClusterError::Raft { reason: format!("a submission was answered with {other:?}") }),
+        other => Err(ClusterError::Raft {
+            reason: format!("a submission was answered with {other:?}"),
+        }),
     }
 }
 
@@ -59,21 +78,38 @@ pub(super) fn check_own(
     now_ms: u64,
 ) -> Result<(), ClusterError> {
     if spec.author != from.peer {
-        return Err(refused(Kind::Denied, format!("a task of {} needs its signature", spec.author)));
+        return Err(refused(
+            Kind::Denied,
+            format!("a task of {} needs its signature", spec.author),
+        ));
     }
     spec.check(&server.link.cluster, now_ms)?;
     check_author(from.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
 }
 
 /// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
-pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_ms: u32) -> Response {
+pub async fn run(
+    server: &TaskServer,
+    from: &Certificate,
+    spec: TaskSpec,
+    wait_ms: u32,
+) -> Response {
     check_own(server, from, &spec, server.link.log_ms())?;
 
     let task = spec.id();
     let mut end = server.task_ends.subscribe(task);
-    let reply = server.link.propose_one(Command::Submit { task, spec }, LOG_LIMIT).await?;
+    let reply = server
+        .link
+        .propose_one(Command::Submit { task, spec }, LOG_LIMIT)
+        .await?;
     let waiting = async {
-        if matches!(reply, Reply::Task { duplicate: false, .. }) {
+        if matches!(
+            reply,
+            Reply::Task {
+                duplicate: false,
+                ..
+            }
+        ) {
             end.woken().await;
         }
         loop {
@@ -83,7 +119,8 @@ pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_m
             }
         }
     };
-    let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await {
+    let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await
+    {
         Ok(ended) => ended,
         Err(_) => Box::pin(record(server, task)).await,
     };
@@ -105,9 +142,17 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
                 if server.raft.read_barrier().await.is_ok() {
                     return own();
                 }
-            } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != server.link.peer)
-                && let Ok(RpcResponse::Task(record)) =
-                    server.link.call(leader.peer, RpcRequest::Task(task), status_limit(&server.link)).await
+            } else if let Some(leader) = raft
+                .leader_info
+                .filter(|leader| leader.peer != server.link.peer)
+                && let Ok(RpcResponse::Task(record)) = server
+                    .link
+                    .call(
+                        leader.peer,
+                        RpcRequest::Task(task),
+                        status_limit(&server.link),
+                    )
+                    .await
             {
                 return Ok(record.map(|record| *record));
             }
@@ -119,9 +164,9 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
         // A stale record is better than none, but a missing one proves nothing.
         Err(_) => match own()? {
             Some(record) => Ok(Some(record)),
-            None => {
-                Err(ClusterError::NoLeader { reason: format!("only a leader can tell whether task {task} exists") })
-            }
+            None => Err(ClusterError::NoLeader {
+                reason: format!("only a leader can tell whether task {task} exists"),
+            }),
         },
     }
 }
@@ -130,21 +175,52 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
 pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
     let raft = server.raft.watch().borrow().clone();
     if raft.is_leader {
-        if let Ok(waits) = server.ask(|answer| LeaderMsg::PendingReason { task, answer }).await {
-            let runs = waits.is_some() && tokio::time::timeout(INPUT_LIMIT, has_input(server, task)).await == Ok(true);
+        if let Ok(waits) = server
+            .ask(|answer| LeaderMsg::PendingReason { task, answer })
+            .await
+        {
+            let runs = waits.is_some()
+                && tokio::time::timeout(INPUT_LIMIT, has_input(server, task)).await == Ok(true);
             return Ok(RpcResponse::Waits(waits.filter(|_| !runs)));
         }
-    } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != server.link.peer) {
-        return server.link.call(leader.peer, RpcRequest::Waits(task), status_limit(&server.link)).await;
+    } else if let Some(leader) = raft
+        .leader_info
+        .filter(|leader| leader.peer != server.link.peer)
+    {
+        return server
+            .link
+            .call(
+                leader.peer,
+                RpcRequest::Waits(task),
+                status_limit(&server.link),
+            )
+            .await;
     }
-    Ok(RpcResponse::Waits(Some("the masters are electing a leader; a majority of them must run".into())))
+    Ok(RpcResponse::Waits(Some(
+        "the masters are electing a leader; a majority of them must run".into(),
+    )))
 }
 
 /// Whether a task is assigned, and its worker has all of its input by now.
 async fn has_input(server: &TaskServer, task: TaskId) -> bool {
-    let record = server.raft.state().task(&task).ok().flatten().filter(|record| record.state == TaskState::Assigned);
-    let Some((worker, input)) = record.and_then(|record| record.worker.zip(record.spec.input)) else { return false };
-    let answer = Box::pin(inquiry::ask(&server.link, &*server.data, worker, WorkerRequest::Holds(input))).await;
+    let record = server
+        .raft
+        .state()
+        .task(&task)
+        .ok()
+        .flatten()
+        .filter(|record| record.state == TaskState::Assigned);
+    let Some((worker, input)) = record.and_then(|record| record.worker.zip(record.spec.input))
+    else {
+        return false;
+    };
+    let answer = Box::pin(inquiry::ask(
+        &server.link,
+        &*server.data,
+        worker,
+        WorkerRequest::Holds(input),
+    ))
+    .await;
     matches!(answer, Ok(WorkerResponse::Holds(true)))
 }
 
@@ -157,7 +233,12 @@ pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Respons
                 Some(record) if record.state.is_final() => return Ok(record),
                 Some(_) => {}
                 // A follower may be about to apply the submission.
-                None if tokio::time::timeout(APPLY_WAIT.min(limit / 2), changes.woken()).await.is_ok() => continue,
+                None if tokio::time::timeout(APPLY_WAIT.min(limit / 2), changes.woken())
+                    .await
+                    .is_ok() =>
+                {
+                    continue;
+                }
                 None => match record(server, task).await? {
                     Some(record) if record.state.is_final() => return Ok(record),
                     // The leader has it, so this master will apply it soon.
@@ -170,10 +251,14 @@ pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Respons
     };
     match tokio::time::timeout(limit, waiting).await {
         Ok(record) => {
-            let receipt = ReceiptBody::of(&record?).sign(server.link.certificate(), server.link.repo.keypair())?;
+            let receipt = ReceiptBody::of(&record?)
+                .sign(server.link.certificate(), server.link.repo.keypair())?;
             Ok(RpcResponse::Receipt(Box::new(receipt)))
         }
-        Err(_) => Err(ClusterError::Timeout { what: format!("the end of task {task}"), limit }),
+        Err(_) => Err(ClusterError::Timeout {
+            what: format!("the end of task {task}"),
+            limit,
+        }),
     }
 }
 
@@ -185,11 +270,17 @@ pub async fn follow_log(server: Arc<TaskServer>) {
     signals.iter().for_each(|signals| signals.wake_all());
     loop {
         match events.recv().await.map(|(_, event)| event) {
-            Ok(Event::TaskSubmitted { id } | Event::TaskAssigned { id, .. } | Event::TaskRequeued { id, .. }) => {
+            Ok(
+                Event::TaskSubmitted { id }
+                | Event::TaskAssigned { id, .. }
+                | Event::TaskRequeued { id, .. },
+            ) => {
                 server.task_changes.wake(&id);
             }
             Ok(Event::TaskEnded { id, .. }) => signals.iter().for_each(|signals| signals.wake(&id)),
-            Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => signals.iter().for_each(|signals| signals.wake_all()),
+            Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => {
+                signals.iter().for_each(|signals| signals.wake_all())
+            }
             Ok(_) => {}
             Err(RecvError::Closed) => return,
         }
@@ -197,9 +288,16 @@ pub async fn follow_log(server: Arc<TaskServer>) {
 }
 
 /// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait_ms`.
-pub async fn changed(server: &TaskServer, task: TaskId, after: u64, wait_ms: u32) -> Result<TaskRecord, ClusterError> {
+pub async fn changed(
+    server: &TaskServer,
+    task: TaskId,
+    after: u64,
+    wait_ms: u32,
+) -> Result<TaskRecord, ClusterError> {
     let mut changes = server.task_changes.subscribe(task);
-    let mut known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
+    let mut known = record(server, task)
+        .await?
+        .ok_or(ClusterError::NoTask { task })?;
     let limit = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms)));
     tokio::pin!(limit);
     while known.changed_index <= after {
@@ -219,7 +317,12 @@ pub async fn changed(server: &TaskServer, task: TaskId, after: u64, wait_ms: u32
 /// A page of the tasks in one state, in the order of their acceptance.
 pub fn page(server: &TaskServer, state: TaskState, after: Option<(u64, TaskId)>) -> Response {
     let (mut page, mut bytes) = (Vec::new(), 0);
-    for record in server.raft.state().tasks_in(state, after, PAGE).map_err(storage)? {
+    for record in server
+        .raft
+        .state()
+        .tasks_in(state, after, PAGE)
+        .map_err(storage)?
+    {
         bytes += cbor::to_vec(&record).len();
         page.push(record);
         if bytes >= PAGE_BYTES {
@@ -231,75 +334,145 @@ pub fn page(server: &TaskServer, state: TaskState, after: Option<(u64, TaskId)>)
 
 /// Cancels a task for its author or a master.
 pub async fn cancel(server: &TaskServer, from: &Certificate, task: TaskId) -> Response {
-    let known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
+    let known = record(server, task)
+        .await?
+        .ok_or(ClusterError::NoTask { task })?;
     if known.spec.author != from.peer && from.role != Role::Master {
         let author = known.spec.author;
-        let why = format!("only the node that submitted the task, {author}, and masters can cancel it");
+        let why =
+            format!("only the node that submitted the task, {author}, and masters can cancel it");
         return Err(refused(Kind::Denied, why));
     }
-    match server.link.propose_one(Command::Cancel { task }, LOG_LIMIT).await? {
-        Reply::Completed { state: state @ TaskState::Cancelled, index, .. } => {
-            Ok(RpcResponse::Task(Some(Box::new(TaskRecord { state, changed_index: index, ..known }))))
-        }
-        Reply::Completed { state, .. } => {
-            Err(refused(Kind::Conflict, format!("task {task} has ended already: it is {state}")))
-        }
-        other => Err(ClusterError::Raft { reason: format!("a cancellation was answered with {other:?}") }),
+    match server
+        .link
+        .propose_one(Command::Cancel { task }, LOG_LIMIT)
+        .await?
+    {
+        Reply::Completed {
+            state: state @ TaskState::Cancelled,
+            index,
+            ..
+        } => Ok(RpcResponse::Task(Some(Box::new(TaskRecord {
+            state,
+            changed_index: index,
+            ..known
+        })))),
+        Reply::Completed { state, .. } => Err(refused(
+            Kind::Conflict,
+            format!("task {task} has ended already: it is {state}"),
+        )),
+        other => Err(ClusterError::Raft {
+            reason: format!("a cancellation was answered with {other:?}"),
+        }),
     }
 }
 
 /// Why a task runs where it does, or why nowhere; on the leader.
 pub async fn explain(server: &TaskServer, task: TaskId) -> Response {
-    if let Some(found) = server.ask(|answer| LeaderMsg::Explain { task, answer }).await?.map_err(storage)? {
+    if let Some(found) = server
+        .ask(|answer| LeaderMsg::Explain { task, answer })
+        .await?
+        .map_err(storage)?
+    {
         return Ok(RpcResponse::Explanation(Box::new(found)));
     }
-    Err(match server.ask(|answer| LeaderMsg::PendingReason { task, answer }).await? {
-        Some(why) => {
-            ClusterError::Refused { kind: Kind::NotFound, message: format!("task {task} is not accepted: {why}") }
-        }
-        None => ClusterError::NoTask { task },
-    })
+    Err(
+        match server
+            .ask(|answer| LeaderMsg::PendingReason { task, answer })
+            .await?
+        {
+            Some(why) => ClusterError::Refused {
+                kind: Kind::NotFound,
+                message: format!("task {task} is not accepted: {why}"),
+            },
+            None => ClusterError::NoTask { task },
+        },
+    )
 }
 
 /// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the start of
 /// the attempt `fence`, and is 0 for any other.
-pub async fn output(server: &TaskServer, task: TaskId, fence: Option<Fence>, offset: u64, wait_ms: u32) -> Response {
-    let mut known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
+pub async fn output(
+    server: &TaskServer,
+    task: TaskId,
+    fence: Option<Fence>,
+    offset: u64,
+    wait_ms: u32,
+) -> Response {
+    let mut known = record(server, task)
+        .await?
+        .ok_or(ClusterError::NoTask { task })?;
     if known.fence.is_none() && !known.state.is_final() {
         known = changed(server, task, known.changed_index, wait_ms).await?;
     }
     let running = !known.state.is_final();
     let (Some(last), Some(worker)) = (known.fence, known.worker) else {
-        return Ok(RpcResponse::Output(Box::new(TaskOutput { running, ..TaskOutput::default() })));
+        return Ok(RpcResponse::Output(Box::new(TaskOutput {
+            running,
+            ..TaskOutput::default()
+        })));
     };
-    let offset = if fence.is_none_or(|fence| fence == last) { offset } else { 0 };
+    let offset = if fence.is_none_or(|fence| fence == last) {
+        offset
+    } else {
+        0
+    };
     let read = if worker == server.link.peer {
         own_output(&*server.data, task, last, offset, wait_ms).await
     } else {
         let (began, wait) = (time::now(), Duration::from_millis(u64::from(wait_ms)));
-        let request = RpcRequest::Output { task, fence: Some(last), offset, wait_ms };
-        match server.link.call_member(worker, request, WORKER_LIMIT + wait).await {
+        let request = RpcRequest::Output {
+            task,
+            fence: Some(last),
+            offset,
+            wait_ms,
+        };
+        match server
+            .link
+            .call_member(worker, request, WORKER_LIMIT + wait)
+            .await
+        {
             Ok(read) => read,
             Err(error @ ClusterError::Outdated { .. }) => return Err(error),
             // A caller that waits continues until the worker is back, or until the next attempt.
             Err(_) if running && wait_ms > 0 => {
                 tokio::time::sleep(wait.saturating_sub(began.elapsed())).await;
-                RpcResponse::Output(Box::new(TaskOutput { offset, printed: offset, ..TaskOutput::default() }))
+                RpcResponse::Output(Box::new(TaskOutput {
+                    offset,
+                    printed: offset,
+                    ..TaskOutput::default()
+                }))
             }
             Err(error) => {
                 let message = format!(
                     "only {worker} has what the task printed, and it does not answer ({error}); start it again"
                 );
-                return Err(ClusterError::Refused { kind: Kind::NotFound, message });
+                return Err(ClusterError::Refused {
+                    kind: Kind::NotFound,
+                    message,
+                });
             }
         }
     };
-    let RpcResponse::Output(read) = read else { return Err(unexpected(worker)) };
-    Ok(RpcResponse::Output(Box::new(TaskOutput { fence: Some(last), worker: Some(worker), running, ..*read })))
+    let RpcResponse::Output(read) = read else {
+        return Err(unexpected(worker));
+    };
+    Ok(RpcResponse::Output(Box::new(TaskOutput {
+        fence: Some(last),
+        worker: Some(worker),
+        running,
+        ..*read
+    })))
 }
 
 /// The log of an attempt of this node.
-pub async fn own_output(data: &dyn DataPlane, task: TaskId, fence: Fence, offset: u64, wait_ms: u32) -> RpcResponse {
+pub async fn own_output(
+    data: &dyn DataPlane,
+    task: TaskId,
+    fence: Fence,
+    offset: u64,
+    wait_ms: u32,
+) -> RpcResponse {
     let wait = Duration::from_millis(u64::from(wait_ms));
     RpcResponse::Output(Box::new(data.output(task, fence, offset, wait).await))
 }
@@ -307,7 +480,9 @@ pub async fn own_output(data: &dyn DataPlane, task: TaskId, fence: Fence, offset
 /// Has the attempts of a member that stops run elsewhere, on the leader.
 pub async fn stopping(server: &TaskServer, from: &Certificate) -> Response {
     if let Some(node) = from.node {
-        server.ask(|answer| LeaderMsg::Stopping { node, answer }).await?;
+        server
+            .ask(|answer| LeaderMsg::Stopping { node, answer })
+            .await?;
     }
     Ok(RpcResponse::Done)
 }

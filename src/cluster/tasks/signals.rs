@@ -27,7 +27,11 @@ impl TaskSignals {
     }
 
     pub fn subscribe(&self, task: TaskId) -> Subscription<'_> {
-        Subscription { signals: self, task, receiver: Some(self.lock().entry(task).or_default().subscribe()) }
+        Subscription {
+            signals: self,
+            task,
+            receiver: Some(self.lock().entry(task).or_default().subscribe()),
+        }
     }
 
     pub fn wake(&self, task: &TaskId) {
@@ -37,7 +41,9 @@ impl TaskSignals {
     }
 
     pub fn wake_all(&self) {
-        self.lock().values().for_each(|sender| sender.send_replace(()));
+        self.lock()
+            .values()
+            .for_each(|sender| sender.send_replace(()));
     }
 }
 
@@ -54,7 +60,10 @@ impl Drop for Subscription<'_> {
     fn drop(&mut self) {
         self.receiver = None;
         let mut senders = self.signals.lock();
-        if senders.get(&self.task).is_some_and(watch::Sender::is_closed) {
+        if senders
+            .get(&self.task)
+            .is_some_and(watch::Sender::is_closed)
+        {
             senders.remove(&self.task);
         }
     }
@@ -72,7 +81,10 @@ mod tests {
         let [mut one, same, mut other] = [1, 1, 2].map(|n| signals.subscribe(TaskId([n; 32])));
         drop(same);
         signals.wake(&TaskId([1; 32]));
-        assert_eq!((one.woken().now_or_never(), other.woken().now_or_never()), (Some(()), None));
+        assert_eq!(
+            (one.woken().now_or_never(), other.woken().now_or_never()),
+            (Some(()), None)
+        );
         signals.wake_all();
         assert_eq!(other.woken().now_or_never(), Some(()));
         drop((one, other));

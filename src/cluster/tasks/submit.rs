@@ -17,13 +17,19 @@ use crate::cluster::model::{
 };
 
 /// The backoff between publications of the same spec.
-const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
+const REPEAT: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(15),
+};
 /// After so many publications without a receipt, all members forward the spec if the leader may be out of reach.
 const DIRECT_PUBLICATIONS: u32 = 3;
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
 /// The backoff between calls while the cluster has no capacity for a task.
-const NO_ROOM: Backoff = Backoff { base: RETRY, max: Duration::from_secs(1) };
+const NO_ROOM: Backoff = Backoff {
+    base: RETRY,
+    max: Duration::from_secs(1),
+};
 /// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
 const WAITS_LIMIT: Duration = Duration::from_millis(1_500);
 /// How long a master may hold one request for an outcome.
@@ -50,7 +56,11 @@ pub fn sign_with_priority(
     life: Duration,
 ) -> Result<SignedSpec, ClusterError> {
     let spec = spec(link, priority, kind, input, params, life);
-    let spec = if spec.params.contains_key(IN_JOB) { spec.transient(link.log_ms()) } else { spec };
+    let spec = if spec.params.contains_key(IN_JOB) {
+        spec.transient(link.log_ms())
+    } else {
+        spec
+    };
     Ok(spec.sign(link.certificate(), link.repo.keypair())?)
 }
 
@@ -63,7 +73,9 @@ pub(crate) fn spec(
     params: BTreeMap<String, String>,
     life: Duration,
 ) -> TaskSpec {
-    let life_ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX).min(MAX_LIFE_MS);
+    let life_ms = u64::try_from(life.as_millis())
+        .unwrap_or(u64::MAX)
+        .min(MAX_LIFE_MS);
     TaskSpec {
         cluster: link.cluster,
         author: link.peer,
@@ -90,7 +102,14 @@ pub async fn by_gossip(
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let id = signed.verify(&author.link.cluster, author.link.log_ms())?;
-    until_accepted(author, id, &Publication::Signed(Arc::new(signed.clone())), None, limit).await
+    until_accepted(
+        author,
+        id,
+        &Publication::Signed(Arc::new(signed.clone())),
+        None,
+        limit,
+    )
+    .await
 }
 
 /// As [`by_gossip`], for a spec that needs no check. `queued` is its first publication, if that is under way.
@@ -127,7 +146,10 @@ pub(in crate::cluster) async fn until_accepted(
             let _permit = author.inquiries.acquire().await;
             waits(&author.link, id).await
         };
-        let why = tokio::time::timeout(asking, Box::pin(inquiry)).await.ok().flatten();
+        let why = tokio::time::timeout(asking, Box::pin(inquiry))
+            .await
+            .ok()
+            .flatten();
         deadline.await;
         let what = match why {
             Some(why) => format!("{why}. The accepted receipt of task {id}"),
@@ -136,7 +158,10 @@ pub(in crate::cluster) async fn until_accepted(
         ClusterError::Timeout { what, limit }
     };
     let refused = || {
-        let refusal = author.receipts.refusal(&id).filter(|refusal| refusal.kind != Kind::Busy)?;
+        let refusal = author
+            .receipts
+            .refusal(&id)
+            .filter(|refusal| refusal.kind != Kind::Busy)?;
         Some(Err(ClusterError::Refused {
             kind: refusal.kind,
             message: format!("task {id} is refused: {}", refusal.message),
@@ -156,17 +181,28 @@ pub(in crate::cluster) async fn until_accepted(
 async fn membership_ended(link: &Link) -> ClusterError {
     link.tasks.stopped().await;
     let (kind, message) = match link.next_role() {
-        Some(next) => (Kind::Offline, format!("this node is becoming a {}; try again when it is one", next.role)),
-        None if link.removed.is_cancelled() => {
-            (Kind::Denied, "this node is no longer a member of the cluster; join with a new token".to_owned())
-        }
+        Some(next) => (
+            Kind::Offline,
+            format!(
+                "this node is becoming a {}; try again when it is one",
+                next.role
+            ),
+        ),
+        None if link.removed.is_cancelled() => (
+            Kind::Denied,
+            "this node is no longer a member of the cluster; join with a new token".to_owned(),
+        ),
         None => return ClusterError::Stopped,
     };
     ClusterError::Refused { kind, message }
 }
 
 /// Submits by RPC to a master.
-pub async fn direct(author: &Arc<Submitter>, signed: SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
+pub async fn direct(
+    author: &Arc<Submitter>,
+    signed: SignedSpec,
+    limit: Duration,
+) -> Result<Submitted, ClusterError> {
     signed.verify(&author.link.cluster, author.link.log_ms())?;
     send(author, signed, limit).await
 }
@@ -181,7 +217,11 @@ pub(in crate::cluster) async fn send(
     loop {
         let called = time::timer_now();
         let error = match offer(author, &signed, limit.saturating_sub(called - began)).await {
-            Err(error @ ClusterError::Refused { kind: Kind::Busy, .. }) if author.link.master.is_none() => error,
+            Err(
+                error @ ClusterError::Refused {
+                    kind: Kind::Busy, ..
+                },
+            ) if author.link.master.is_none() => error,
             ended => return ended.map_err(|error| with_task(error, &signed.spec, limit)),
         };
         refusals += 1;
@@ -196,10 +236,18 @@ pub(in crate::cluster) async fn send(
 
 /// Names the task in an error that leaves open whether it was accepted within `limit`.
 fn with_task(error: ClusterError, spec: &TaskSpec, limit: Duration) -> ClusterError {
-    let unsure = format!("'ipfs-kit task status {}' shows later whether the task was accepted all the same", spec.id());
+    let unsure = format!(
+        "'ipfs-kit task status {}' shows later whether the task was accepted all the same",
+        spec.id()
+    );
     match error {
-        ClusterError::NoLeader { reason } => ClusterError::NoLeader { reason: format!("{reason}; {unsure}") },
-        ClusterError::Timeout { what, .. } => ClusterError::Timeout { what: format!("{what} ({unsure})"), limit },
+        ClusterError::NoLeader { reason } => ClusterError::NoLeader {
+            reason: format!("{reason}; {unsure}"),
+        },
+        ClusterError::Timeout { what, .. } => ClusterError::Timeout {
+            what: format!("{what} ({unsure})"),
+            limit,
+        },
         error => error,
     }
 }
@@ -211,7 +259,12 @@ pub(crate) async fn offer(
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let id = signed.spec.id();
-    let RpcResponse::Receipt(receipt) = ask(&author.link, RpcRequest::Submit(Box::new(signed.clone())), limit).await?
+    let RpcResponse::Receipt(receipt) = ask(
+        &author.link,
+        RpcRequest::Submit(Box::new(signed.clone())),
+        limit,
+    )
+    .await?
     else {
         return Err(unexpected(author.link.peer));
     };
@@ -220,7 +273,10 @@ pub(crate) async fn offer(
         return Err(unexpected(receipt.certificate.peer));
     }
     author.receipts.note((*receipt).clone());
-    Ok(Submitted { id, accepted: *receipt })
+    Ok(Submitted {
+        id,
+        accepted: *receipt,
+    })
 }
 
 /// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.
@@ -239,7 +295,13 @@ pub async fn outcome(
     published: Option<SignedSpec>,
     limit: Duration,
 ) -> Result<Receipt, ClusterError> {
-    outcome_of(author, task, published.map(|signed| Publication::Signed(Arc::new(signed))), limit).await
+    outcome_of(
+        author,
+        task,
+        published.map(|signed| Publication::Signed(Arc::new(signed))),
+        limit,
+    )
+    .await
 }
 
 /// As [`outcome`], for a spec that may have been part of a batch.
@@ -251,7 +313,11 @@ pub(in crate::cluster) async fn outcome_of(
 ) -> Result<Receipt, ClusterError> {
     let repeating = async {
         // Without the accepted receipt, the cache has dropped the task: its outcome has most likely arrived long ago.
-        let mut round = if author.receipts.get(&task).accepted.is_some() { 2 } else { 0 };
+        let mut round = if author.receipts.get(&task).accepted.is_some() {
+            2
+        } else {
+            0
+        };
         let alive = |spec: &TaskSpec| spec.not_after_ms > author.link.log_ms() + 1_000;
         if let Some(published) = published {
             // No receipt arrives after this membership, but a master still answers, or says why not.
@@ -262,7 +328,10 @@ pub(in crate::cluster) async fn outcome_of(
             }
         }
         loop {
-            let question = RpcRequest::Outcome { task, wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS) };
+            let question = RpcRequest::Outcome {
+                task,
+                wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS),
+            };
             match Box::pin(ask(&author.link, question, limit)).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
                     check(&author.link, &receipt)?;
@@ -272,7 +341,13 @@ pub(in crate::cluster) async fn outcome_of(
                     tokio::task::yield_now().await;
                 }
                 Ok(_) => return Err(unexpected(author.link.peer)),
-                Err(ClusterError::Refused { kind: Kind::Timeout, .. } | ClusterError::Timeout { .. }) => {}
+                Err(
+                    ClusterError::Refused {
+                        kind: Kind::Timeout,
+                        ..
+                    }
+                    | ClusterError::Timeout { .. },
+                ) => {}
                 Err(e) => return Err(e),
             }
         }
@@ -312,14 +387,21 @@ async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Respons
 
 /// Why a task is pending, as the leader explains it; `None` if nothing blocks the task or no leader answers.
 pub async fn waits(link: &Arc<Link>, task: TaskId) -> Option<String> {
-    match link.call_any_master(RpcRequest::Waits(task), WAITS_LIMIT).await {
+    match link
+        .call_any_master(RpcRequest::Waits(task), WAITS_LIMIT)
+        .await
+    {
         Ok(RpcResponse::Waits(waits)) => waits,
         Ok(_) | Err(_) => None,
     }
 }
 
 /// A task's record, as a master has it.
-pub async fn record(link: &Arc<Link>, task: TaskId, limit: Duration) -> Result<TaskRecord, ClusterError> {
+pub async fn record(
+    link: &Arc<Link>,
+    task: TaskId,
+    limit: Duration,
+) -> Result<TaskRecord, ClusterError> {
     match ask(link, RpcRequest::Task(task), limit).await? {
         RpcResponse::Task(Some(record)) => Ok(*record),
         RpcResponse::Task(None) => Err(ClusterError::NoTask { task }),

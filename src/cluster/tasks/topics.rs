@@ -56,7 +56,9 @@ impl Audience {
     pub fn topic(self, cluster: &ClusterId) -> String {
         match self {
             Audience::Everyone => receipts_topic(cluster),
-            Audience::Author(author) | Audience::BatchAuthor(author) => format!("{}/{author}", receipts_topic(cluster)),
+            Audience::Author(author) | Audience::BatchAuthor(author) => {
+                format!("{}/{author}", receipts_topic(cluster))
+            }
         }
     }
 }
@@ -79,15 +81,25 @@ impl<T: Serialize> Payload<T> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for item in items {
             let size = cbor::to_vec(&item).len();
-            if batch.len() == MAX_ITEMS || (bytes + size > MAX_PAYLOAD_BYTES - 64 && !batch.is_empty()) {
-                out.push(cbor::to_vec(&Payload { v: 1, salt: salt(), items: std::mem::take(&mut batch) }));
+            if batch.len() == MAX_ITEMS
+                || (bytes + size > MAX_PAYLOAD_BYTES - 64 && !batch.is_empty())
+            {
+                out.push(cbor::to_vec(&Payload {
+                    v: 1,
+                    salt: salt(),
+                    items: std::mem::take(&mut batch),
+                }));
                 bytes = 0;
             }
             bytes += size;
             batch.push(item);
         }
         if !batch.is_empty() {
-            out.push(cbor::to_vec(&Payload { v: 1, salt: salt(), items: batch }));
+            out.push(cbor::to_vec(&Payload {
+                v: 1,
+                salt: salt(),
+                items: batch,
+            }));
         }
         out
     }
@@ -95,11 +107,17 @@ impl<T: Serialize> Payload<T> {
 
 pub(super) fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecError> {
     let malformed = |why: String| SpecError::Malformed { why };
-    let payload: Payload<T> = cbor::from_slice(bytes, MAX_PAYLOAD_BYTES).map_err(|e| malformed(e.to_string()))?;
+    let payload: Payload<T> =
+        cbor::from_slice(bytes, MAX_PAYLOAD_BYTES).map_err(|e| malformed(e.to_string()))?;
     match payload.items.len() {
-        _ if payload.v != 1 => Err(malformed(format!("version {} of the payload is not known", payload.v))),
+        _ if payload.v != 1 => Err(malformed(format!(
+            "version {} of the payload is not known",
+            payload.v
+        ))),
         0 => Err(malformed("it holds nothing".into())),
-        n if n > MAX_ITEMS => Err(malformed(format!("{n} items, at most {MAX_ITEMS} are allowed"))),
+        n if n > MAX_ITEMS => Err(malformed(format!(
+            "{n} items, at most {MAX_ITEMS} are allowed"
+        ))),
         _ => Ok(payload.items),
     }
 }
@@ -116,7 +134,11 @@ struct BatchPayload<B> {
 const BATCH_VERSION: u8 = 2;
 
 pub(super) fn pack_batch<T: Serialize>(batch: &Batch<T>, salt: u64) -> Vec<u8> {
-    cbor::to_vec(&BatchPayload { v: BATCH_VERSION, salt, batch })
+    cbor::to_vec(&BatchPayload {
+        v: BATCH_VERSION,
+        salt,
+        batch,
+    })
 }
 
 fn unpack_batch<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Batch<T>, SpecError> {
@@ -147,7 +169,9 @@ pub(super) fn time_of_check(spec: &TaskSpec, now_ms: u64) -> u64 {
 /// Fails for a proof in a payload of version 1, on which members of all releases must come to the same verdict.
 fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
     if is_proof(signature) {
-        return Err(SpecError::Malformed { why: "an item of this payload needs a signature of its own".into() });
+        return Err(SpecError::Malformed {
+            why: "an item of this payload needs a signature of its own".into(),
+        });
     }
     Ok(())
 }
@@ -155,9 +179,15 @@ fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
 /// Decodes and verifies a payload of the tasks topic. One invalid spec invalidates the message, because its
 /// publisher signed it as a whole. A spec stays valid after its deadline for as long as its record is kept: its author
 /// may have missed the receipts.
-pub fn read_specs(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<SignedSpec>, SpecError> {
+pub fn read_specs(
+    bytes: &[u8],
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<Vec<SignedSpec>, SpecError> {
     let specs: Vec<SignedSpec> = unpack(bytes)?;
-    specs.iter().try_for_each(|signed| verify_spec(signed, None, cluster, now_ms))?;
+    specs
+        .iter()
+        .try_for_each(|signed| verify_spec(signed, None, cluster, now_ms))?;
     Ok(specs)
 }
 
@@ -175,18 +205,30 @@ pub(super) fn verify_spec(
         return signed.verify(cluster, now_ms).map(drop);
     }
     signed.spec.check(cluster, now_ms)?;
-    Ok(signed.certificate.verify_shown_by(signed.spec.author, cluster, now_ms)?)
+    Ok(signed
+        .certificate
+        .verify_shown_by(signed.spec.author, cluster, now_ms)?)
 }
 
 /// Decodes and verifies a payload of a topic of refusals.
-pub(crate) fn read_refusals(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<Refusal>, SpecError> {
+pub(crate) fn read_refusals(
+    bytes: &[u8],
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<Vec<Refusal>, SpecError> {
     let refusals: Vec<Refusal> = unpack(bytes)?;
-    refusals.iter().try_for_each(|refusal| refusal.verify(cluster, now_ms))?;
+    refusals
+        .iter()
+        .try_for_each(|refusal| refusal.verify(cluster, now_ms))?;
     Ok(refusals)
 }
 
 /// Decodes and verifies a payload of the receipts topic.
-pub fn read_receipts(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<Receipt>, SpecError> {
+pub fn read_receipts(
+    bytes: &[u8],
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<Vec<Receipt>, SpecError> {
     read_receipts_of(None, bytes, cluster, now_ms)
 }
 
@@ -225,7 +267,12 @@ mod tests {
     fn cluster() -> (ClusterKey, Keypair, crate::cluster::Certificate) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let cluster = ClusterKey::from_seed([9; 32]);
-        let subject = Subject { peer_key: key.public(), node: None, role: Role::Master, epoch: 1 };
+        let subject = Subject {
+            peer_key: key.public(),
+            node: None,
+            role: Role::Master,
+            epoch: 1,
+        };
         let certificate = cluster.certify(subject, 0);
         (cluster, key, certificate)
     }
@@ -257,7 +304,10 @@ mod tests {
         });
         assert_eq!(salts as usize, payloads.len());
         assert!(payloads.len() > 1 && payloads.iter().all(|p| p.len() <= MAX_PAYLOAD_BYTES));
-        let back: Vec<SignedSpec> = payloads.iter().flat_map(|p| read_specs(p, &id, 1_000).unwrap()).collect();
+        let back: Vec<SignedSpec> = payloads
+            .iter()
+            .flat_map(|p| read_specs(p, &id, 1_000).unwrap())
+            .collect();
         assert_eq!(back, specs);
     }
 
@@ -266,39 +316,81 @@ mod tests {
         let id = cluster().0.id();
         let pack = |items| Payload::pack(items, || 1).remove(0);
         let expired = pack(vec![spec(1, 5_000), spec(2, 900)]);
-        assert!(read_specs(&expired, &id, 1_000).is_ok() && read_specs(&expired, &id, 900 + TASK_KEPT_MS).is_err());
+        assert!(
+            read_specs(&expired, &id, 1_000).is_ok()
+                && read_specs(&expired, &id, 900 + TASK_KEPT_MS).is_err()
+        );
         let mut forged = spec(3, 5_000);
         forged.spec.priority = 9;
         assert!(read_specs(&pack(vec![spec(1, 5_000), forged]), &id, 1_000).is_err());
         assert!(read_specs(b"", &id, 0).is_err());
         assert!(read_specs(&vec![0xff; 70_000], &id, 0).is_err());
-        let empty = cbor::to_vec(&Payload::<SignedSpec> { v: 1, salt: 0, items: Vec::new() });
+        let empty = cbor::to_vec(&Payload::<SignedSpec> {
+            v: 1,
+            salt: 0,
+            items: Vec::new(),
+        });
         assert!(read_specs(&empty, &id, 0).is_err());
-        let future = cbor::to_vec(&Payload { v: 2, salt: 0, items: vec![spec(1, 5_000)] });
+        let future = cbor::to_vec(&Payload {
+            v: 2,
+            salt: 0,
+            items: vec![spec(1, 5_000)],
+        });
         assert!(read_specs(&future, &id, 0).is_err());
     }
 
     #[test]
     fn a_publisher_vouches_only_for_its_own_items_in_its_own_cluster() {
         let ((cluster, _, certificate), foreign) = (cluster(), ClusterKey::from_seed([8; 32]).id());
-        let (own, unsigned) = (certificate.peer, SignedSpec { signature: Vec::new(), ..spec(1, 5_000) });
-        let body = ReceiptBody::Accepted { task: TaskId([1; 32]), log_index: 4 };
-        let receipts = Payload::pack(vec![Receipt { body, certificate, signature: Vec::new() }], || 1).remove(0);
-        for (publisher, id, is_valid) in
-            [(own, cluster.id(), true), (PeerId::random(), cluster.id(), false), (own, foreign, false)]
-        {
-            assert_eq!(verify_spec(&unsigned, Some(publisher), &id, 0).is_ok(), is_valid);
-            assert_eq!(read_receipts_of(Some(publisher), &receipts, &id, 0).is_ok(), is_valid);
+        let (own, unsigned) = (
+            certificate.peer,
+            SignedSpec {
+                signature: Vec::new(),
+                ..spec(1, 5_000)
+            },
+        );
+        let body = ReceiptBody::Accepted {
+            task: TaskId([1; 32]),
+            log_index: 4,
+        };
+        let receipts = Payload::pack(
+            vec![Receipt {
+                body,
+                certificate,
+                signature: Vec::new(),
+            }],
+            || 1,
+        )
+        .remove(0);
+        for (publisher, id, is_valid) in [
+            (own, cluster.id(), true),
+            (PeerId::random(), cluster.id(), false),
+            (own, foreign, false),
+        ] {
+            assert_eq!(
+                verify_spec(&unsigned, Some(publisher), &id, 0).is_ok(),
+                is_valid
+            );
+            assert_eq!(
+                read_receipts_of(Some(publisher), &receipts, &id, 0).is_ok(),
+                is_valid
+            );
         }
     }
 
     #[test]
     fn receipts_are_believed_from_masters_only() {
         let (cluster, key, certificate) = cluster();
-        let body = ReceiptBody::Accepted { task: TaskId([1; 32]), log_index: 4 };
+        let body = ReceiptBody::Accepted {
+            task: TaskId([1; 32]),
+            log_index: 4,
+        };
         let good = body.clone().sign(certificate.clone(), &key).unwrap();
         let pack = |items| Payload::pack(items, || 1).remove(0);
-        assert_eq!(read_receipts(&pack(vec![good.clone()]), &cluster.id(), 0).unwrap(), vec![good.clone()]);
+        assert_eq!(
+            read_receipts(&pack(vec![good.clone()]), &cluster.id(), 0).unwrap(),
+            vec![good.clone()]
+        );
         let other_key = Keypair::ed25519_from_bytes([2; 32]).unwrap();
         let forged = body.sign(certificate, &other_key).unwrap();
         assert!(read_receipts(&pack(vec![good, forged]), &cluster.id(), 0).is_err());

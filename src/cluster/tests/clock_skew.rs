@@ -22,12 +22,29 @@ fn leads(node: &Node) -> bool {
 }
 
 fn log_is_now(node: &Node) -> bool {
-    node.cluster.raft().unwrap().state().meta().unwrap().time_ms.abs_diff(time::unix_ms()) < 60_000
+    node.cluster
+        .raft()
+        .unwrap()
+        .state()
+        .meta()
+        .unwrap()
+        .time_ms
+        .abs_diff(time::unix_ms())
+        < 60_000
 }
 
 async fn completed(node: &Node, task: TaskId) {
     let outcome = node.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
-    assert!(matches!(outcome.body, ReceiptBody::Outcome { state: TaskState::Completed, .. }), "{outcome:?}");
+    assert!(
+        matches!(
+            outcome.body,
+            ReceiptBody::Outcome {
+                state: TaskState::Completed,
+                ..
+            }
+        ),
+        "{outcome:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,18 +55,31 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
     let worker = Node::joined(&first, Role::Worker).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
     worker.data.gate.send_replace(false);
-    let submit = async |node: &Node| node.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await;
+    let submit = async |node: &Node| {
+        node.cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+            .await
+    };
     let running = submit(&worker).await.unwrap().id;
     let masters = [first, second, third];
     let leader = masters.iter().find(|m| leads(m)).unwrap();
     let clock = &leader.cluster.inner.parts.clock;
-    poll("the leader knows the others' clocks", async || (clock.heard() == 2).then_some(())).await;
+    poll("the leader knows the others' clocks", async || {
+        (clock.heard() == 2).then_some(())
+    })
+    .await;
     assert_eq!(leader.cluster.warnings().unwrap(), [""; 0]);
 
     // Far enough ahead that a worker's certificate looks expired, too.
     clock.wall().set_wrong(60 * DAY);
-    let said = poll("the leader's health says so", async || leader.cluster.warnings().unwrap().pop()).await;
-    assert!(said.contains("this node's clock is 60 days 0 h ahead of the cluster's; set it"), "{said}");
+    let said = poll("the leader's health says so", async || {
+        leader.cluster.warnings().unwrap().pop()
+    })
+    .await;
+    assert!(
+        said.contains("this node's clock is 60 days 0 h ahead of the cluster's; set it"),
+        "{said}"
+    );
     let new = submit(&worker).await.unwrap().id;
     let through_the_leader = submit(leader).await.unwrap().id;
     worker.data.gate.send_replace(true);
@@ -71,9 +101,17 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
         first.cluster.init().await.unwrap();
         let mut nodes = vec![first];
         if masters == 2 {
-            let token = nodes[0].cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
+            let token = nodes[0]
+                .cluster
+                .token_create(Role::Master, TIMEOUT)
+                .await
+                .unwrap();
             let second = wrong(-3 * DAY, new_dir()).await;
-            second.cluster.join(nodes[0].addrs(), &token, Role::Master).await.unwrap();
+            second
+                .cluster
+                .join(nodes[0].addrs(), &token, Role::Master)
+                .await
+                .unwrap();
             nodes.push(second);
         }
         let mut dirs = Vec::new();
@@ -83,7 +121,11 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
         let nodes = futures::future::join_all(dirs.into_iter().map(Node::start_in)).await;
         // The longest allowed deadline, 24 hours ahead: a log whose time is behind would refuse it.
         let longest = Duration::from_secs(24 * 3600);
-        nodes[0].cluster.submit("noop", None, BTreeMap::new(), Via::Direct, longest).await.unwrap();
+        nodes[0]
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, longest)
+            .await
+            .unwrap();
         assert!(log_is_now(&nodes[0]));
         stop_all(nodes).await;
     }
@@ -101,12 +143,28 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     until(&right, "a leader", |s| s.leader.is_some()).await;
     let node = fast.cluster.link().unwrap().node.unwrap();
     if !leads(&fast) {
-        right.cluster.raft().unwrap().transfer_leader(node).await.unwrap();
+        right
+            .cluster
+            .raft()
+            .unwrap()
+            .transfer_leader(node)
+            .await
+            .unwrap();
     }
-    poll("the one with the wrong clock leads", async || leads(&fast).then_some(())).await;
+    poll("the one with the wrong clock leads", async || {
+        leads(&fast).then_some(())
+    })
+    .await;
     // No member runs this kind, so that only a wrong time could end the task.
-    let submitted = right.cluster.submit("rendering", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
-    assert_eq!(right.cluster.task(submitted.id).await.unwrap().state, TaskState::Pending);
+    let submitted = right
+        .cluster
+        .submit("rendering", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
+    assert_eq!(
+        right.cluster.task(submitted.id).await.unwrap().state,
+        TaskState::Pending
+    );
     assert!(log_is_now(&fast) && log_is_now(&right));
     stop_all([fast, right]).await;
 }
@@ -118,12 +176,26 @@ async fn a_log_that_is_hours_ahead_still_accepts_tasks() {
     let worker = Node::joined(&master, Role::Worker).await;
     // The operator corrects the clock; the log's time cannot go back.
     master.cluster.inner.parts.clock.wall().set_wrong(0);
-    let warned = |node: &Node| node.cluster.warnings().unwrap().iter().any(|w| w.contains("the log's time is"));
+    let warned = |node: &Node| {
+        node.cluster
+            .warnings()
+            .unwrap()
+            .iter()
+            .any(|w| w.contains("the log's time is"))
+    };
     assert!(warned(&master));
     for node in [&master, &worker] {
-        let told = async || (node.cluster.link().unwrap().log_ms() > time::unix_ms() + 4 * HOUR as u64).then_some(());
+        let told = async || {
+            (node.cluster.link().unwrap().log_ms() > time::unix_ms() + 4 * HOUR as u64)
+                .then_some(())
+        };
         poll("the log's time is known", told).await;
-        let task = node.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap().id;
+        let task = node
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT)
+            .await
+            .unwrap()
+            .id;
         completed(node, task).await;
     }
     stop_all([worker, master]).await;
@@ -135,34 +207,79 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
     let node = Node::start().await;
     let clock = |by_ms| node.cluster.inner.parts.clock.wall().set_wrong(by_ms);
     let hour = Duration::from_secs(3600);
-    let good = master.cluster.token_create(Role::Worker, hour).await.unwrap();
-    let expired = master.cluster.token_create(Role::Worker, Duration::ZERO).await.unwrap();
-    let refused = async |token| node.cluster.join(master.addrs(), token, Role::Worker).await.unwrap_err();
+    let good = master
+        .cluster
+        .token_create(Role::Worker, hour)
+        .await
+        .unwrap();
+    let expired = master
+        .cluster
+        .token_create(Role::Worker, Duration::ZERO)
+        .await
+        .unwrap();
+    let refused = async |token| {
+        node.cluster
+            .join(master.addrs(), token, Role::Worker)
+            .await
+            .unwrap_err()
+    };
 
     clock(3 * HOUR);
     let error = refused(&good).await;
-    assert!(matches!(error, ClusterError::Clock { .. }) && error.kind() == Kind::Denied, "{error}");
-    for part in ["clock is 3 h 0 min ahead of the cluster's", "the join token is still good", "NTP"] {
+    assert!(
+        matches!(error, ClusterError::Clock { .. }) && error.kind() == Kind::Denied,
+        "{error}"
+    );
+    for part in [
+        "clock is 3 h 0 min ahead of the cluster's",
+        "the join token is still good",
+        "NTP",
+    ] {
         assert!(error.to_string().contains(part), "{error}");
     }
     clock(-3 * HOUR);
     let error = refused(&expired).await.to_string();
-    assert!(error.contains(" behind the cluster's") && error.contains("has expired"), "{error}");
+    assert!(
+        error.contains(" behind the cluster's") && error.contains("has expired"),
+        "{error}"
+    );
     clock(0);
     let error = refused(&expired).await;
-    assert!(matches!(error, ClusterError::Token(TokenError::Expired { .. })), "{error}");
+    assert!(
+        matches!(error, ClusterError::Token(TokenError::Expired { .. })),
+        "{error}"
+    );
     assert!(error.to_string().contains(" UTC"), "{error}");
-    assert_eq!(master.cluster.status().await.unwrap().members.len(), 1, "no node was admitted");
+    assert_eq!(
+        master.cluster.status().await.unwrap().members.len(),
+        1,
+        "no node was admitted"
+    );
 
     // An offset below the lifetime of token and certificate: the node joins, uses the cluster's time, and warns.
     for by_ms in [-3 * HOUR, 2 * DAY] {
-        let token = master.cluster.token_create(Role::Leecher, 100 * hour).await.unwrap();
+        let token = master
+            .cluster
+            .token_create(Role::Leecher, 100 * hour)
+            .await
+            .unwrap();
         let member = wrong(by_ms, new_dir()).await;
-        member.cluster.join(master.addrs(), &token, Role::Leecher).await.unwrap();
-        let said = poll("it is told", async || member.cluster.warnings().unwrap().pop()).await;
+        member
+            .cluster
+            .join(master.addrs(), &token, Role::Leecher)
+            .await
+            .unwrap();
+        let said = poll("it is told", async || {
+            member.cluster.warnings().unwrap().pop()
+        })
+        .await;
         assert!(said.contains("this node's clock is"), "{said}");
         for via in [Via::Gossip, Via::Direct] {
-            member.cluster.submit("noop", None, BTreeMap::new(), via, TIMEOUT).await.unwrap();
+            member
+                .cluster
+                .submit("noop", None, BTreeMap::new(), via, TIMEOUT)
+                .await
+                .unwrap();
         }
         member.stop().await;
     }
@@ -175,7 +292,12 @@ async fn a_member_restarted_with_a_wrong_clock_keeps_its_membership() {
     let worker = Node::joined(&master, Role::Worker).await;
     let worker = wrong(40 * DAY, worker.stop().await).await;
     assert!(worker.cluster.membership().is_some());
-    let task = worker.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    let task = worker
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap()
+        .id;
     completed(&worker, task).await;
     stop_all([worker, master]).await;
 }
@@ -186,14 +308,32 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
     let worker = Node::joined(&master, Role::Worker).await;
     let link = master.cluster.link().unwrap();
     let node = worker.cluster.link().unwrap().node.unwrap();
-    link.propose_one(Command::Remove { node }, TIMEOUT).await.unwrap();
-    poll("it knows", async || worker.cluster.membership().is_none().then_some(())).await;
+    link.propose_one(Command::Remove { node }, TIMEOUT)
+        .await
+        .unwrap();
+    poll("it knows", async || {
+        worker.cluster.membership().is_none().then_some(())
+    })
+    .await;
     assert_eq!(Cluster::role_on_disk(worker.repo.dir()).unwrap(), None);
 
-    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
-    worker.cluster.join(master.addrs(), &token, Role::Worker).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
+    worker
+        .cluster
+        .join(master.addrs(), &token, Role::Worker)
+        .await
+        .unwrap();
     assert_ne!(worker.cluster.link().unwrap().node, Some(node));
-    let task = worker.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    let task = worker
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap()
+        .id;
     completed(&worker, task).await;
     stop_all([worker, master]).await;
 }
@@ -201,15 +341,33 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
     use crate::cluster::tasks::session::outbox::{Outbox, PendingOutcome};
-    let (master, worker) = (wrong(3 * DAY, new_dir()).await, wrong(3 * DAY, new_dir()).await);
+    let (master, worker) = (
+        wrong(3 * DAY, new_dir()).await,
+        wrong(3 * DAY, new_dir()).await,
+    );
     master.cluster.init().await.unwrap();
     let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
-    let outcome = Outcome::Success { result: Some(unavailable(0)), bytes: 0 };
-    let seq = outbox.put(PendingOutcome::new(TaskId([1; 32]), Fence { epoch: 1, index: 1 }, outcome, 0)).unwrap();
+    let outcome = Outcome::Success {
+        result: Some(unavailable(0)),
+        bytes: 0,
+    };
+    let seq = outbox
+        .put(PendingOutcome::new(
+            TaskId([1; 32]),
+            Fence { epoch: 1, index: 1 },
+            outcome,
+            0,
+        ))
+        .unwrap();
     // By the system's clock it is due tomorrow.
-    outbox.decided(seq, true, time::unix_ms() + DAY as u64).unwrap();
+    outbox
+        .decided(seq, true, time::unix_ms() + DAY as u64)
+        .unwrap();
     drop(outbox);
     let worker = worker.join(&master, Role::Worker).await;
-    poll("the output is released", async || (worker.data.refused.load(Ordering::SeqCst) == 1).then_some(())).await;
+    poll("the output is released", async || {
+        (worker.data.refused.load(Ordering::SeqCst) == 1).then_some(())
+    })
+    .await;
     stop_all([worker, master]).await;
 }

@@ -23,13 +23,23 @@ struct Path {
 /// An address that leads to `to` over `link`.
 async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
-    let port =
-        to.addrs().iter().flatten().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None });
+    let address = format!(
+        "/ip4/127.0.0.1/tcp/{}",
+        listener.local_addr().unwrap().port()
+    );
+    let port = to.addrs().iter().flatten().find_map(|part| {
+        if let Protocol::Tcp(port) = part {
+            Some(port)
+        } else {
+            None
+        }
+    });
     let tasks = to.tasks.clone();
     to.tasks.spawn("proxy", async move {
         while let Ok((near, _)) = listener.accept().await {
-            let far = TcpStream::connect(("127.0.0.1", port.unwrap())).await.unwrap();
+            let far = TcpStream::connect(("127.0.0.1", port.unwrap()))
+                .await
+                .unwrap();
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
             tasks.spawn("there", pass_on(near_in, far_out, link.clone()));
             tasks.spawn("back", pass_on(far_in, near_out, link.clone()));
@@ -62,13 +72,31 @@ async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_on_another_continent_names_the_leader() {
-    let (near, far, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    let (near, far, link) = (
+        Node::start().await,
+        Node::start().await,
+        watch::Sender::new(Path::default()),
+    );
     near.cluster.init_with(Timing::WAN).await.unwrap();
-    let token = near.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
-    far.cluster.join(vec![distant(&near, link.subscribe()).await], &token, Role::Master).await.unwrap();
+    let token = near
+        .cluster
+        .token_create(Role::Master, TIMEOUT)
+        .await
+        .unwrap();
+    far.cluster
+        .join(
+            vec![distant(&near, link.subscribe()).await],
+            &token,
+            Role::Master,
+        )
+        .await
+        .unwrap();
     for delay in [Duration::ZERO, Duration::from_millis(300)] {
         link.send_modify(|link| link.delay = delay);
-        until(&far, "a leader", |status| status.leader == Some(near.net.local_peer())).await;
+        until(&far, "a leader", |status| {
+            status.leader == Some(near.net.local_peer())
+        })
+        .await;
     }
     stop_all([far, near]).await;
 }
@@ -77,15 +105,45 @@ async fn a_master_on_another_continent_names_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
-    let (master, worker, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    let (master, worker, link) = (
+        Node::start().await,
+        Node::start().await,
+        watch::Sender::new(Path::default()),
+    );
     master.cluster.init().await.unwrap();
-    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
-    worker.cluster.join(vec![distant(&master, link.subscribe()).await], &token, Role::Worker).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
+    worker
+        .cluster
+        .join(
+            vec![distant(&master, link.subscribe()).await],
+            &token,
+            Role::Worker,
+        )
+        .await
+        .unwrap();
     link.send_modify(|link| link.delay = Duration::from_millis(150));
-    let cid = |n: u32| Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&n.to_be_bytes()).unwrap());
-    master.cluster.pin_add((0..1_000).map(cid).collect()).await.unwrap();
+    let cid = |n: u32| {
+        Cid::new_v1(
+            0x55,
+            crate::base::cid::Hash::Sha2_256
+                .digest(&n.to_be_bytes())
+                .unwrap(),
+        )
+    };
+    master
+        .cluster
+        .pin_add((0..1_000).map(cid).collect())
+        .await
+        .unwrap();
     let copied = || worker.data.copies.lock().unwrap().len();
-    let early = poll("some are copied", async || Some(copied()).filter(|copies| *copies >= 100)).await;
+    let early = poll("some are copied", async || {
+        Some(copied()).filter(|copies| *copies >= 100)
+    })
+    .await;
     assert!(early < 900, "copies are made while further groups are read");
     poll("all are copied", async || (copied() == 1_000).then_some(())).await;
     stop_all([worker, master]).await;
@@ -99,22 +157,46 @@ async fn large_tasks_are_listed_over_a_slow_link() {
     let mut submitted = Vec::new();
     for _ in 0..100 {
         let params = BTreeMap::from([("text".to_owned(), "x".repeat(3_000))]);
-        let task = master.cluster.submit("noop", None, params, Via::Direct, TIMEOUT).await.unwrap().id;
+        let task = master
+            .cluster
+            .submit("noop", None, params, Via::Direct, TIMEOUT)
+            .await
+            .unwrap()
+            .id;
         master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
         submitted.push(task);
     }
     let link = watch::Sender::new(Path::default());
-    let token = master.cluster.token_create(Role::Leecher, TIMEOUT).await.unwrap();
-    leecher.cluster.join(vec![distant(&master, link.subscribe()).await], &token, Role::Leecher).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Leecher, TIMEOUT)
+        .await
+        .unwrap();
+    leecher
+        .cluster
+        .join(
+            vec![distant(&master, link.subscribe()).await],
+            &token,
+            Role::Leecher,
+        )
+        .await
+        .unwrap();
     // 33 kB/s
     link.send_modify(|link| link.per_byte = Duration::from_micros(30));
     let mut listed = Vec::new();
     while listed.len() < submitted.len() {
-        let page = leecher.cluster.tasks(TaskState::Completed, listed.last().copied()).await.unwrap();
+        let page = leecher
+            .cluster
+            .tasks(TaskState::Completed, listed.last().copied())
+            .await
+            .unwrap();
         assert!(!page.is_empty());
         listed.extend(page.iter().map(|record| (record.accepted_index, record.id)));
     }
-    assert_eq!(listed.into_iter().map(|(_, id)| id).collect::<Vec<_>>(), submitted);
+    assert_eq!(
+        listed.into_iter().map(|(_, id)| id).collect::<Vec<_>>(),
+        submitted
+    );
     stop_all([leecher, master]).await;
 }
 
@@ -123,17 +205,40 @@ async fn large_tasks_are_listed_over_a_slow_link() {
 async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
     let (first, link) = (Node::start().await, watch::Sender::new(Path::default()));
     // No election timeout passes, also on a busy machine.
-    first.cluster.init_with(Timing { election_min_ms: 30_000, election_max_ms: 60_000, ..Timing::LAN }).await.unwrap();
+    first
+        .cluster
+        .init_with(Timing {
+            election_min_ms: 30_000,
+            election_max_ms: 60_000,
+            ..Timing::LAN
+        })
+        .await
+        .unwrap();
     let others = [Node::start().await, Node::start().await];
     for other in &others {
-        let token = first.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
-        other.cluster.join(vec![distant(&first, link.subscribe()).await], &token, Role::Master).await.unwrap();
+        let token = first
+            .cluster
+            .token_create(Role::Master, TIMEOUT)
+            .await
+            .unwrap();
+        other
+            .cluster
+            .join(
+                vec![distant(&first, link.subscribe()).await],
+                &token,
+                Role::Master,
+            )
+            .await
+            .unwrap();
     }
     until(&first, "three voters", |status| voters(status) == 3).await;
     link.send_modify(|link| link.delay = Duration::from_millis(60));
     // Only heartbeats confirm an idle leader.
     for _ in 0..10 {
-        until(&first, "a confirmed leader", |status| status.leader == Some(first.net.local_peer())).await;
+        until(&first, "a confirmed leader", |status| {
+            status.leader == Some(first.net.local_peer())
+        })
+        .await;
     }
     stop_all(others.into_iter().chain([first])).await;
 }
@@ -142,15 +247,36 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_whose_calls_take_seconds_is_alive() {
-    let (near, far, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    let (near, far, link) = (
+        Node::start().await,
+        Node::start().await,
+        watch::Sender::new(Path::default()),
+    );
     near.cluster.init().await.unwrap();
-    let token = near.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
-    far.cluster.join(vec![distant(&near, link.subscribe()).await], &token, Role::Master).await.unwrap();
-    let is =
-        |state: &'static str| move |status: &ClusterStatus| status.members.get(1).is_some_and(|m| m.state == state);
+    let token = near
+        .cluster
+        .token_create(Role::Master, TIMEOUT)
+        .await
+        .unwrap();
+    far.cluster
+        .join(
+            vec![distant(&near, link.subscribe()).await],
+            &token,
+            Role::Master,
+        )
+        .await
+        .unwrap();
+    let is = |state: &'static str| {
+        move |status: &ClusterStatus| status.members.get(1).is_some_and(|m| m.state == state)
+    };
     until(&near, "a second master", is("alive")).await;
     link.send_modify(|link| link.delay = Duration::from_millis(1_600));
-    until(&near, "the silence before the first late heartbeat", is("suspect")).await;
+    until(
+        &near,
+        "the silence before the first late heartbeat",
+        is("suspect"),
+    )
+    .await;
     until(&near, "a late heartbeat", is("alive")).await;
     stop_all([far, near]).await;
 }

@@ -11,8 +11,19 @@ use crate::net::{Inbound, Stream};
 /// Three masters. The first leads until it hands over, also on a busy machine.
 async fn masters() -> [Node; 3] {
     let first = Node::start().await;
-    first.cluster.init_with(Timing { election_min_ms: 30_000, election_max_ms: 60_000, ..Timing::LAN }).await.unwrap();
-    let (second, third) = (Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await);
+    first
+        .cluster
+        .init_with(Timing {
+            election_min_ms: 30_000,
+            election_max_ms: 60_000,
+            ..Timing::LAN
+        })
+        .await
+        .unwrap();
+    let (second, third) = (
+        Node::joined(&first, Role::Master).await,
+        Node::joined(&first, Role::Master).await,
+    );
     for master in [&first, &second, &third] {
         until(master, "three voters", |status| voters(status) == 3).await;
     }
@@ -22,18 +33,33 @@ async fn masters() -> [Node; 3] {
 /// Joins a node that listens nowhere, and waits until all masters have its list of protocols.
 async fn member(masters: &[Node; 3], role: Role) -> Node {
     let dir = Arc::new(tempfile::tempdir().unwrap());
-    let node = Node::start_at(Vec::new(), Clock::default(), dir, CountingDataPlane::default()).await;
+    let node = Node::start_at(
+        Vec::new(),
+        Clock::default(),
+        dir,
+        CountingDataPlane::default(),
+    )
+    .await;
     let node = node.join(&masters[0], role).await;
     let is_it = |info: &crate::net::PeerInfo| {
-        info.peer == node.net.local_peer() && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_1)
+        info.peer == node.net.local_peer()
+            && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_1)
     };
-    let all_know = async || masters.iter().all(|m| m.net.peers().connected().iter().any(is_it)).then_some(());
+    let all_know = async || {
+        masters
+            .iter()
+            .all(|m| m.net.peers().connected().iter().any(is_it))
+            .then_some(())
+    };
     poll("it is connected to all masters", all_know).await;
     node
 }
 
 async fn hand_over(from: &Node, to: &Node) {
-    from.cluster.transfer_leader(Some(&to.net.local_peer().to_string())).await.unwrap();
+    from.cluster
+        .transfer_leader(Some(&to.net.local_peer().to_string()))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,12 +68,17 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let leecher = member(&masters, Role::Leecher).await;
     let [first, second, third] = &masters;
     let _unanswered = silence(first);
-    let (former, hour, task) = (first.net.local_peer(), Duration::from_secs(3_600), TaskId([1; 32]));
+    let (former, hour, task) = (
+        first.net.local_peer(),
+        Duration::from_secs(3_600),
+        TaskId([1; 32]),
+    );
     let contexts = [&leecher, third].map(|node| node.cluster.link().unwrap());
     contexts[0].set_leader(Some(former));
     {
         let calls = contexts.iter().flat_map(|link| {
-            [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }].map(|ask| link.call(former, ask, hour))
+            [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }]
+                .map(|ask| link.call(former, ask, hour))
         });
         let calls = futures::future::join_all(calls);
         let both = async { tokio::join!(calls, hand_over(first, second)).0 };
@@ -58,16 +89,23 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
             responses = tokio::time::timeout(TIMEOUT, both) => responses.expect("the calls end"),
         };
         for response in responses {
-            let Ok(RpcResponse::Elsewhere { leader, .. }) = response else { panic!("{response:?}") };
+            let Ok(RpcResponse::Elsewhere { leader, .. }) = response else {
+                panic!("{response:?}")
+            };
             assert_eq!(leader, Some(second.net.local_peer()));
         }
     }
-    let (link, order) = (&contexts[0], [second, third, first].map(|master| master.net.local_peer()));
+    let (link, order) = (
+        &contexts[0],
+        [second, third, first].map(|master| master.net.local_peer()),
+    );
     assert_eq!(link.candidates(None), order);
     *link.former_leader.lock().unwrap() = Some(order[1]);
     assert_eq!(link.candidates(None), [order[0], order[2], order[1]]);
     // Only masters are believed, and only about masters.
-    let forged = link.call_member(order[1], RpcRequest::Elected(former), TIMEOUT).await;
+    let forged = link
+        .call_member(order[1], RpcRequest::Elected(former), TIMEOUT)
+        .await;
     assert_eq!(forged.unwrap_err().kind(), Kind::Denied);
     link.note_election(PeerId::random(), former);
     link.note_election(former, PeerId::random());
@@ -78,7 +116,11 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
 
 /// Takes the calls to a master away from it, so that they stay unanswered.
 fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
-    master.net.streams().accept(&[rpc::PROTOCOLS, &[pipeline::PROTOCOL]].concat(), Class::Control, 64)
+    master.net.streams().accept(
+        &[rpc::PROTOCOLS, &[pipeline::PROTOCOL]].concat(),
+        Class::Control,
+        64,
+    )
 }
 
 async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream {
@@ -91,11 +133,17 @@ async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream
 }
 
 /// The member's next request with this name. Others, such as a `hello` that falls due, fail.
-async fn request_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>, name: &str) -> (RpcRequest, Stream) {
+async fn request_from(
+    member: &Node,
+    calls: &mut mpsc::Receiver<Inbound>,
+    name: &str,
+) -> (RpcRequest, Stream) {
     loop {
         let mut stream = call_from(member, calls).await;
-        if let Ok(Some(rpc::CallWithLevel { call: rpc::Call { ask, .. }, .. })) =
-            frame::read(&mut stream, MAX_FRAME_BYTES).await
+        if let Ok(Some(rpc::CallWithLevel {
+            call: rpc::Call { ask, .. },
+            ..
+        })) = frame::read(&mut stream, MAX_FRAME_BYTES).await
             && ask.name() == name
         {
             return (ask, stream);
@@ -110,7 +158,12 @@ async fn an_election_changes_the_master_that_is_called_next() {
     let link = leecher.cluster.link().unwrap();
     link.set_leader(Some(masters[0].net.local_peer()));
     let order = link.candidates(None);
-    let [first, next, last] = [0, 1, 2].map(|n| masters.iter().find(|m| m.net.local_peer() == order[n]).unwrap());
+    let [first, next, last] = [0, 1, 2].map(|n| {
+        masters
+            .iter()
+            .find(|m| m.net.local_peer() == order[n])
+            .unwrap()
+    });
     let (mut at_first, mut at_next) = (silence(first), silence(next));
     let electing = async {
         let _unanswered = request_from(&leecher, &mut at_first, "level").await;
@@ -160,7 +213,10 @@ async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() 
     let [first, second, third] = &masters;
     let (link, _unanswered) = (third.cluster.link().unwrap(), silence(first));
     let (answer, ()) = tokio::join!(biased; link.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
-    assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
+    assert!(
+        matches!(answer, Err(ClusterError::NoLeader { .. })),
+        "{answer:?}"
+    );
     drop(link);
     stop_all(masters).await;
 }
@@ -170,13 +226,20 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let masters = masters().await;
     let worker = member(&masters, Role::Worker).await;
     let (link, [first, second, third]) = (worker.cluster.link().unwrap(), &masters);
-    let (mut at_third, cid) = (silence(third), Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap()));
+    let (mut at_third, cid) = (
+        silence(third),
+        Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap()),
+    );
     let change = async |add, pool| match add {
         true => worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap(),
         false => worker.cluster.pin_remove(vec![cid]).await.unwrap(),
     };
     let other_pool = Pool::new(None, 1, None).unwrap();
-    for (add, pool) in [(false, Pool::default()), (false, other_pool), (true, Pool::default())] {
+    for (add, pool) in [
+        (false, Pool::default()),
+        (false, other_pool),
+        (true, Pool::default()),
+    ] {
         // The third master takes the call and ends its stream, so the worker repeats it at another one.
         let taking = async { request_from(&worker, &mut at_third, "change_pins").await.0 };
         let mut taking = std::pin::pin!(futures::future::maybe_done(taking));
@@ -191,7 +254,10 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
             }
         };
         change(!add, pool).await;
-        assert!(matches!(link.call(second.net.local_peer(), late, TIMEOUT).await, Ok(RpcResponse::Done)));
+        assert!(matches!(
+            link.call(second.net.local_peer(), late, TIMEOUT).await,
+            Ok(RpcResponse::Done)
+        ));
         let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
         assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
     }
@@ -220,9 +286,15 @@ async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_
     let leecher = member(&masters, Role::Leecher).await;
     let (link, [first, _, third]) = (leecher.cluster.link().unwrap(), &masters);
     // The leecher takes the third master for the leader, and nothing is announced any more.
-    let (former, hour, _unanswered) = (third.net.local_peer(), Duration::from_secs(3_600), silence(third));
+    let (former, hour, _unanswered) = (
+        third.net.local_peer(),
+        Duration::from_secs(3_600),
+        silence(third),
+    );
     let response = tokio::time::timeout(TIMEOUT, link.call(former, RpcRequest::Status, hour)).await;
-    let Ok(Ok(RpcResponse::Elsewhere { leader, .. })) = response else { panic!("{response:?}") };
+    let Ok(Ok(RpcResponse::Elsewhere { leader, .. })) = response else {
+        panic!("{response:?}")
+    };
     assert_eq!(leader, Some(first.net.local_peer()));
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
@@ -252,8 +324,12 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
         }
     };
     // On a busy machine the answer to an inquiry may come too late.
-    poll("the call is answered", async || attempt().await.filter(|response| matches!(response, RpcResponse::Done)))
-        .await;
+    poll("the call is answered", async || {
+        attempt()
+            .await
+            .filter(|response| matches!(response, RpcResponse::Done))
+    })
+    .await;
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
@@ -265,7 +341,14 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     let mut sessions = first.net.streams().accept(&[PROTOCOL], Class::Control, 8);
     let worker = member(&masters, Role::Worker).await;
     let mut stream = call_from(&worker, &mut sessions).await;
-    frame::write(&mut stream, &ToWorker::Welcome { masters: Vec::new() }).await.unwrap();
+    frame::write(
+        &mut stream,
+        &ToWorker::Welcome {
+            masters: Vec::new(),
+        },
+    )
+    .await
+    .unwrap();
     let session = async {
         while let Ok(Some(message)) = frame::read(&mut stream, MAX_FRAME_BYTES).await {
             if let ToLeader::Beat { seq, .. } = message {
@@ -274,11 +357,15 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
         }
     };
     let change = async {
-        let welcomed = async || (worker.cluster.link().unwrap().leader() == Some(first.net.local_peer())).then_some(());
+        let welcomed = async || {
+            (worker.cluster.link().unwrap().leader() == Some(first.net.local_peer())).then_some(())
+        };
         poll("the session is open", welcomed).await;
         hand_over(first, second).await;
     };
-    tokio::time::timeout(TIMEOUT, async { tokio::join!(session, change) }).await.expect("the session ends");
+    tokio::time::timeout(TIMEOUT, async { tokio::join!(session, change) })
+        .await
+        .expect("the session ends");
     stop_all([worker].into_iter().chain(masters)).await;
 }
 
@@ -286,13 +373,21 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
     let masters = masters().await;
-    let mut sessions = [0, 1, 2].map(|n| masters[n].net.streams().accept(&[PROTOCOL], Class::Control, 8));
+    let mut sessions = [0, 1, 2].map(|n| {
+        masters[n]
+            .net
+            .streams()
+            .accept(&[PROTOCOL], Class::Control, 8)
+    });
     // Workers try masters in the order of their ids.
     if masters[1].net.local_peer() > masters[2].net.local_peer() {
         sessions.swap(1, 2);
     }
     let [former, follower, leader] = &mut sessions;
-    let redirect = ToWorker::Redirect { leader: Some(masters[0].net.local_peer()), masters: Vec::new() };
+    let redirect = ToWorker::Redirect {
+        leader: Some(masters[0].net.local_peer()),
+        masters: Vec::new(),
+    };
     for is_down in [true, false] {
         let (worker, mut open) = (member(&masters, Role::Worker).await, Vec::new());
         let reaching = async {
@@ -308,7 +403,9 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
                 }
             }
         };
-        tokio::time::timeout(TIMEOUT, reaching).await.expect("the worker turns to the third master");
+        tokio::time::timeout(TIMEOUT, reaching)
+            .await
+            .expect("the worker turns to the third master");
         worker.stop().await;
     }
     stop_all(masters).await;
@@ -319,18 +416,26 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let masters = masters().await;
     let [first, second, _] = &masters;
     let link = second.cluster.link().unwrap();
-    let signed = Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
+    let signed =
+        Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
     let (side, task) = (link.master.as_ref().unwrap(), signed.spec.id());
     // The spec is not published again.
     second
         .services()
         .tasks
         .leader_task
-        .send(tasks::leader::LeaderMsg::Spec { task, signed, masters_only: false })
+        .send(tasks::leader::LeaderMsg::Spec {
+            task,
+            signed,
+            masters_only: false,
+        })
         .await
         .unwrap();
     hand_over(first, second).await;
-    poll("the task is accepted", async || side.raft.state().task(&task).unwrap()).await;
+    poll("the task is accepted", async || {
+        side.raft.state().task(&task).unwrap()
+    })
+    .await;
     drop(link);
     stop_all(masters).await;
 }

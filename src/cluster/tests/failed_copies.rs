@@ -11,7 +11,10 @@ use crate::cluster::state::group::{Group, Pool};
 async fn the_removal_of_a_pin_ends_its_running_copy() {
     let master = Node::founder().await;
     let running = async |copies: usize| {
-        poll("running copies", async || (Arc::strong_count(&master.data.endless) == copies + 1).then_some(())).await;
+        poll("running copies", async || {
+            (Arc::strong_count(&master.data.endless) == copies + 1).then_some(())
+        })
+        .await;
     };
     for _ in 0..2 {
         master.cluster.pin_add(vec![endless()]).await.unwrap();
@@ -64,19 +67,43 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         if count == 1 {
             master.cluster.pin_add(pins.clone()).await.unwrap();
         }
-        let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count() == count;
+        let failed = |status: &PinStatus| {
+            status
+                .replicas
+                .iter()
+                .filter(|copy| copy.state == "failed")
+                .count()
+                == count
+        };
         copied(&master, &pins, "all have failed", failed).await;
 
         // The placement goes by the reports, which follow the status. It gives a worker no more groups once it is full.
         let progress = master.services().pins.progress.clone();
-        let nodes: Vec<_> = workers.iter().map(|worker| worker.cluster.link().unwrap().node.unwrap()).collect();
+        let nodes: Vec<_> = workers
+            .iter()
+            .map(|worker| worker.cluster.link().unwrap().node.unwrap())
+            .collect();
         let has_reported = |node: &crate::base::NodeId| {
-            progress.reported(*node, local::boot_ms()).is_some_and(|report| report.failed.len() == pins.len())
+            progress
+                .reported(*node, local::boot_ms())
+                .is_some_and(|report| report.failed.len() == pins.len())
         };
-        poll("all failures are reported", async || nodes.iter().all(has_reported).then_some(())).await;
+        poll("all failures are reported", async || {
+            nodes.iter().all(has_reported).then_some(())
+        })
+        .await;
     }
-    let new = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
-    copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
-    assert!(pins.iter().all(|pin| holds(&new[0], pin) && holds(&new[1], pin)));
+    let new = [
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    ];
+    copied(&master, &pins, "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
+    assert!(
+        pins.iter()
+            .all(|pin| holds(&new[0], pin) && holds(&new[1], pin))
+    );
     stop_all(workers.into_iter().chain(new).chain([master])).await;
 }

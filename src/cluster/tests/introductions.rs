@@ -11,38 +11,70 @@ const ECHO: &str = "/test/echo";
 
 /// A member that accepts no connections.
 async fn hidden(master: &Node, role: Role) -> Node {
-    let (dir, data) = (Arc::new(tempfile::tempdir().unwrap()), CountingDataPlane::default());
-    Node::start_at(Vec::new(), Clock::default(), dir, data).await.join(master, role).await
+    let (dir, data) = (
+        Arc::new(tempfile::tempdir().unwrap()),
+        CountingDataPlane::default(),
+    );
+    Node::start_at(Vec::new(), Clock::default(), dir, data)
+        .await
+        .join(master, role)
+        .await
 }
 
 /// The connection of `from` to `to`, which it makes as to a provider without addresses.
 async fn reach(from: &Node, to: &Node) -> (Multiaddr, Direction) {
     let peer = to.net.local_peer();
-    poll("a connection", async || from.net.peers().reach(peer, Vec::new()).await.ok()).await;
-    let info = from.net.peers().connected().into_iter().find(|info| info.peer == peer).unwrap();
+    poll("a connection", async || {
+        from.net.peers().reach(peer, Vec::new()).await.ok()
+    })
+    .await;
+    let info = from
+        .net
+        .peers()
+        .connected()
+        .into_iter()
+        .find(|info| info.peer == peer)
+        .unwrap();
     (info.address, info.direction)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
     let master = Node::founder().await;
-    let (worker, leecher) = (Node::joined(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
+    let (worker, leecher) = (
+        Node::joined(&master, Role::Worker).await,
+        hidden(&master, Role::Leecher).await,
+    );
     let (address, direction) = reach(&worker, &leecher).await;
-    assert!(crate::net::is_loopback(&address) && direction == Direction::Inbound, "{address}");
+    assert!(
+        crate::net::is_loopback(&address) && direction == Direction::Inbound,
+        "{address}"
+    );
     stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_relays() {
     let master = Node::founder().await;
-    let (worker, leecher) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
+    let (worker, leecher) = (
+        hidden(&master, Role::Worker).await,
+        hidden(&master, Role::Leecher).await,
+    );
     let mut inbound = worker.net.streams().accept(&[ECHO], Class::Bulk, 1);
     let (address, _) = reach(&leecher, &worker).await;
-    assert_eq!(address.to_string(), format!("/p2p/{}/p2p-circuit", master.net.local_peer()));
+    assert_eq!(
+        address.to_string(),
+        format!("/p2p/{}/p2p-circuit", master.net.local_peer())
+    );
 
     let sent: Vec<u8> = (0..1_000_000u32).map(|n| (n % 251) as u8).collect();
     let sending = async {
-        let (_, mut stream) = leecher.net.streams().open(worker.net.local_peer(), &[ECHO], Class::Bulk).await.unwrap();
+        let (_, mut stream) = leecher
+            .net
+            .streams()
+            .open(worker.net.local_peer(), &[ECHO], Class::Bulk)
+            .await
+            .unwrap();
         stream.write_all(&sent).await.unwrap();
         stream.close().await.unwrap();
         stream
@@ -53,35 +85,87 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
         (inbound.peer, received)
     };
     let (_, (from, received)) =
-        tokio::time::timeout(TIMEOUT, async { tokio::join!(sending, receiving) }).await.unwrap();
+        tokio::time::timeout(TIMEOUT, async { tokio::join!(sending, receiving) })
+            .await
+            .unwrap();
     assert!(from == leecher.net.local_peer() && received == sent);
 
     let peer = worker.net.local_peer();
     worker.stop().await;
-    poll("the end of the connection", async || (!leecher.net.peers().is_connected(&peer)).then_some(())).await;
+    poll("the end of the connection", async || {
+        (!leecher.net.peers().is_connected(&peer)).then_some(())
+    })
+    .await;
     stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
     let (master, non_member) = (Node::founder().await, Node::founder().await);
-    let (worker, removed) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
-    let (member, former, other) =
-        (worker.cluster.link().unwrap(), removed.cluster.link().unwrap(), non_member.cluster.link());
+    let (worker, removed) = (
+        hidden(&master, Role::Worker).await,
+        hidden(&master, Role::Leecher).await,
+    );
+    let (member, former, other) = (
+        worker.cluster.link().unwrap(),
+        removed.cluster.link().unwrap(),
+        non_member.cluster.link(),
+    );
     let (at, wanted) = (master.net.local_peer(), worker.net.local_peer());
-    non_member.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
-    master.cluster.remove_leecher(removed.net.local_peer(), true).await.unwrap();
-    for peer in [non_member.net.local_peer(), removed.net.local_peer(), PeerId::random()] {
-        let response = member.call(at, RpcRequest::Introduce { peer, addrs: Vec::new() }, TIMEOUT).await;
+    non_member
+        .net
+        .peers()
+        .connect(master.addrs()[0].clone())
+        .await
+        .unwrap();
+    master
+        .cluster
+        .remove_leecher(removed.net.local_peer(), true)
+        .await
+        .unwrap();
+    for peer in [
+        non_member.net.local_peer(),
+        removed.net.local_peer(),
+        PeerId::random(),
+    ] {
+        let response = member
+            .call(
+                at,
+                RpcRequest::Introduce {
+                    peer,
+                    addrs: Vec::new(),
+                },
+                TIMEOUT,
+            )
+            .await;
         assert_eq!(response.unwrap_err().kind(), Kind::NotFound);
     }
     for caller in [&former, &other.unwrap()] {
-        let request = RpcRequest::Introduce { peer: wanted, addrs: Vec::new() };
-        assert_eq!(caller.call_member(at, request, TIMEOUT).await.unwrap_err().kind(), Kind::Denied);
-        assert_eq!(membership::relay::connect(caller, at, wanted, true).await.unwrap_err().kind(), Kind::Denied);
+        let request = RpcRequest::Introduce {
+            peer: wanted,
+            addrs: Vec::new(),
+        };
+        assert_eq!(
+            caller
+                .call_member(at, request, TIMEOUT)
+                .await
+                .unwrap_err()
+                .kind(),
+            Kind::Denied
+        );
+        assert_eq!(
+            membership::relay::connect(caller, at, wanted, true)
+                .await
+                .unwrap_err()
+                .kind(),
+            Kind::Denied
+        );
     }
     // Only a master can make a member dial.
-    let request = RpcRequest::Meet { peer: PeerId::random(), addrs: Vec::new() };
+    let request = RpcRequest::Meet {
+        peer: PeerId::random(),
+        addrs: Vec::new(),
+    };
     let response: Result<RpcResponse, _> = member.call(at, request, TIMEOUT).await;
     assert_eq!(response.unwrap_err().kind(), Kind::Denied);
     drop((member, former));

@@ -17,13 +17,23 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     let third = Node::joined(&second, Role::Master).await;
     let worker = Node::joined(&third, Role::Worker).await;
     let leecher = Node::joined(&second, Role::Leecher).await;
-    until(&leecher, "three voters and a worker", |s| voters(s) == 3 && s.members.len() == 4).await;
+    until(&leecher, "three voters and a worker", |s| {
+        voters(s) == 3 && s.members.len() == 4
+    })
+    .await;
 
     // Eight attempts run until the leader fails, then all end at once.
     worker.data.gate.send_replace(false);
     let submit = async |i: usize| {
-        let (node, via) = if i.is_multiple_of(2) { (&leecher, Via::Gossip) } else { (&worker, Via::Direct) };
-        node.cluster.submit("noop", None, BTreeMap::new(), via, TIMEOUT).await.unwrap()
+        let (node, via) = if i.is_multiple_of(2) {
+            (&leecher, Via::Gossip)
+        } else {
+            (&worker, Via::Direct)
+        };
+        node.cluster
+            .submit("noop", None, BTreeMap::new(), via, TIMEOUT)
+            .await
+            .unwrap()
     };
     let mut before: FuturesUnordered<_> = (0..8).map(submit).collect();
     let mut submitted = Vec::new();
@@ -33,9 +43,15 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     drop(before);
     let running = async || (worker.data.runs.load(Ordering::SeqCst) >= 8).then_some(());
     poll("eight attempts run", running).await;
-    let leader = poll("a leader is known", async || leecher.cluster.status().await.ok()?.leader).await;
+    let leader = poll("a leader is known", async || {
+        leecher.cluster.status().await.ok()?.leader
+    })
+    .await;
     let mut masters = vec![first, second, third];
-    let at = masters.iter().position(|m| m.net.local_peer() == leader).unwrap();
+    let at = masters
+        .iter()
+        .position(|m| m.net.local_peer() == leader)
+        .unwrap();
     let dying = masters.remove(at);
 
     let during: FuturesUnordered<_> = (8..TASKS).map(submit).collect();
@@ -50,9 +66,15 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     assert_eq!(ids.len(), TASKS);
     for (i, task) in submitted.iter().enumerate() {
         task.accepted.verify(&cluster, time::unix_ms()).unwrap();
-        let node = if i.is_multiple_of(3) { &worker } else { &leecher };
+        let node = if i.is_multiple_of(3) {
+            &worker
+        } else {
+            &leecher
+        };
         let outcome = node.cluster.wait_outcome(task.id, TIMEOUT).await.unwrap();
-        let ReceiptBody::Outcome { state, .. } = outcome.body else { panic!("{outcome:?}") };
+        let ReceiptBody::Outcome { state, .. } = outcome.body else {
+            panic!("{outcome:?}")
+        };
         assert_eq!(state, TaskState::Completed);
     }
     // Both survivors hold exactly the accepted tasks, each once and at the log index of its receipt.
@@ -60,13 +82,20 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
         let state = master.cluster.raft().unwrap().state().clone();
         let caught_up = async || {
             let records = state.tasks(None, None, 1_000).unwrap();
-            records.iter().filter(|r| r.state == TaskState::Completed).count().ge(&TASKS).then_some(records)
+            records
+                .iter()
+                .filter(|r| r.state == TaskState::Completed)
+                .count()
+                .ge(&TASKS)
+                .then_some(records)
         };
         let records = poll("everything is completed", caught_up).await;
         assert_eq!(records.iter().map(|r| r.id).collect::<BTreeSet<_>>(), ids);
         assert_eq!(records.len(), TASKS);
         for Submitted { id, accepted } in &submitted {
-            let ReceiptBody::Accepted { task, log_index } = accepted.body else { panic!("{accepted:?}") };
+            let ReceiptBody::Accepted { task, log_index } = accepted.body else {
+                panic!("{accepted:?}")
+            };
             let record = records.iter().find(|r| r.id == *id).unwrap();
             assert_eq!((task, log_index), (*id, record.accepted_index));
         }
@@ -87,7 +116,10 @@ async fn without_a_majority_the_status_has_no_leader() {
         let first = Node::founder().await;
         let second = Node::joined(&first, Role::Master).await;
         let third = Node::joined(&second, Role::Master).await;
-        until(&second, "three voters", |s| voters(s) == 3 && s.leader.is_some()).await;
+        until(&second, "three voters", |s| {
+            voters(s) == 3 && s.leader.is_some()
+        })
+        .await;
         let stays = |m: &Node| m.cluster.raft().unwrap().status().is_leader == leader_stays;
         let mut masters = vec![first, second, third];
         masters.sort_by_key(|m| !stays(m));
@@ -102,7 +134,10 @@ async fn without_a_majority_the_status_has_no_leader() {
         assert_eq!(alone.members.len(), 3);
         let back = Node::start_in(dirs.remove(0)).await;
         until(&left, "a leader", |s| s.leader.is_some()).await;
-        until(&back, "a leader at the one that is back", |s| s.leader.is_some()).await;
+        until(&back, "a leader at the one that is back", |s| {
+            s.leader.is_some()
+        })
+        .await;
         stop_all([back, left]).await;
     }
 }
@@ -118,23 +153,42 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
     // It accepts streams and never answers, like a crashed machine whose connections are still open.
     let dead = &leading[0];
     dead.cluster.inner.parts.tasks.stop();
-    let _unanswered = dead.net.streams().accept(&[rpc::PROTOCOL], Class::Control, 64);
+    let _unanswered = dead
+        .net
+        .streams()
+        .accept(&[rpc::PROTOCOL], Class::Control, 64);
     let begin = time::now();
-    let (gone, mut status) = (dead.net.local_peer(), others[0].cluster.raft().unwrap().watch());
+    let (gone, mut status) = (
+        dead.net.local_peer(),
+        others[0].cluster.raft().unwrap().watch(),
+    );
     let elected = async {
-        let another = status.wait_for(|now| now.leader_info.as_ref().is_some_and(|info| info.peer != gone));
-        tokio::time::timeout(TIMEOUT, another).await.unwrap().unwrap();
+        let another = status.wait_for(|now| {
+            now.leader_info
+                .as_ref()
+                .is_some_and(|info| info.peer != gone)
+        });
+        tokio::time::timeout(TIMEOUT, another)
+            .await
+            .unwrap()
+            .unwrap();
         begin.elapsed()
     };
     let submitting = async {
-        let submitted = others[0].cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await;
+        let submitted = others[0]
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+            .await;
         (submitted, begin.elapsed())
     };
     let (elected, (submitted, took)) = tokio::join!(elected, submitting);
     // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves nothing.
     if elected < Duration::from_secs(2) {
         submitted.unwrap();
-        assert!(took < Duration::from_millis(2_900), "{took:?}, of which the election took {elected:?}");
+        assert!(
+            took < Duration::from_millis(2_900),
+            "{took:?}, of which the election took {elected:?}"
+        );
     }
     stop_all(others.into_iter().chain(leading)).await;
 }
@@ -142,16 +196,33 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_wait_while_the_leader_is_replaced() {
     let first = Node::founder().await;
-    let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    let others = [
+        Node::joined(&first, Role::Master).await,
+        Node::joined(&first, Role::Master).await,
+    ];
     until(&first, "three voters", |s| voters(s) == 3).await;
     let mut masters: Vec<Node> = others.into_iter().chain([first]).collect();
-    let leader =
-        poll("a leader", async || masters.iter().position(|m| m.cluster.raft().unwrap().status().is_leader)).await;
+    let leader = poll("a leader", async || {
+        masters
+            .iter()
+            .position(|m| m.cluster.raft().unwrap().status().is_leader)
+    })
+    .await;
     let dying = masters.remove(leader);
     dying.tasks.stop();
     let (cluster, cid) = (&masters[0].cluster, "bafkqaaa".parse().unwrap());
-    let (setting, resources) = (cluster.set_setting("pins.max_copies", "5"), cluster.resources());
-    tokio::try_join!(setting, resources, cluster.alerts(), cluster.pin_status(cid), cluster.retry_pins()).unwrap();
+    let (setting, resources) = (
+        cluster.set_setting("pins.max_copies", "5"),
+        cluster.resources(),
+    );
+    tokio::try_join!(
+        setting,
+        resources,
+        cluster.alerts(),
+        cluster.pin_status(cid),
+        cluster.retry_pins()
+    )
+    .unwrap();
     stop_all(masters.into_iter().chain([dying])).await;
 }
 
@@ -161,9 +232,20 @@ async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     // Raft lists them from the joint configuration on, which still needs the vote of the first.
-    first.cluster.raft().unwrap().watch().wait_for(|status| status.voters.len() == 3).await.unwrap();
+    first
+        .cluster
+        .raft()
+        .unwrap()
+        .watch()
+        .wait_for(|status| status.voters.len() == 3)
+        .await
+        .unwrap();
     assert_eq!(voters(&first.cluster.status().await.unwrap()), 3);
     first.tasks.stop();
-    until(&second, "another leader", |s| s.leader.is_some_and(|leader| leader != first.net.local_peer())).await;
+    until(&second, "another leader", |s| {
+        s.leader
+            .is_some_and(|leader| leader != first.net.local_peer())
+    })
+    .await;
     stop_all([third, second, first]).await;
 }

@@ -7,8 +7,14 @@ use crate::cluster::link::{
 };
 
 async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterError> {
-    let submitted = node.cluster.submit("noop", None, BTreeMap::new(), via, limit).await?;
-    node.cluster.wait_outcome(submitted.id, TIMEOUT).await.map(drop)
+    let submitted = node
+        .cluster
+        .submit("noop", None, BTreeMap::new(), via, limit)
+        .await?;
+    node.cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -19,7 +25,10 @@ async fn a_running_leecher_becomes_a_worker() {
     let name = leecher.net.local_peer().to_string();
     // Each switch is complete when the call returns.
     for role in [Role::Master, Role::Worker] {
-        assert_eq!(master.cluster.set_role(&name, role).await.unwrap().role, role);
+        assert_eq!(
+            master.cluster.set_role(&name, role).await.unwrap().role,
+            role
+        );
     }
     poll("it runs tasks", async || {
         submit(&master, Via::Direct, TIMEOUT).await.unwrap();
@@ -28,10 +37,22 @@ async fn a_running_leecher_becomes_a_worker() {
     .await;
 
     // No token is made for a peer that is no member.
-    non_member.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
+    non_member
+        .net
+        .peers()
+        .connect(master.addrs()[0].clone())
+        .await
+        .unwrap();
     let tokens = master.cluster.tokens().await.unwrap();
-    let error = master.cluster.set_role(&non_member.net.local_peer().to_string(), Role::Master).await.unwrap_err();
-    assert_eq!((error.kind(), master.cluster.tokens().await.unwrap()), (Kind::NotFound, tokens));
+    let error = master
+        .cluster
+        .set_role(&non_member.net.local_peer().to_string(), Role::Master)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind(), master.cluster.tokens().await.unwrap()),
+        (Kind::NotFound, tokens)
+    );
     stop_all([non_member, leecher, master]).await;
 }
 
@@ -39,12 +60,23 @@ async fn a_running_leecher_becomes_a_worker() {
 async fn a_removed_leecher_is_told_so_and_can_join_again() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
-    let (leecher, other) = (Node::joined(&first, Role::Leecher).await, Node::joined(&first, Role::Leecher).await);
+    let (leecher, other) = (
+        Node::joined(&first, Role::Leecher).await,
+        Node::joined(&first, Role::Leecher).await,
+    );
     submit(&leecher, Via::Direct, TIMEOUT).await.unwrap();
-    let error = first.cluster.remove_leecher(second.net.local_peer(), true).await.unwrap_err();
+    let error = first
+        .cluster
+        .remove_leecher(second.net.local_peer(), true)
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), Kind::Conflict, "{error}");
 
-    first.cluster.remove_leecher(leecher.net.local_peer(), false).await.unwrap();
+    first
+        .cluster
+        .remove_leecher(leecher.net.local_peer(), false)
+        .await
+        .unwrap();
     let told = poll("it is told", async || {
         let _ = leecher.cluster.status().await;
         leecher.cluster.membership().is_none().then_some(())
@@ -53,7 +85,13 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
     let (published, ()) = tokio::join!(submit(&leecher, Via::Gossip, TIMEOUT), told);
     assert_eq!(published.unwrap_err().kind(), Kind::Denied);
     submit(&other, Via::Direct, TIMEOUT).await.unwrap();
-    poll("its files are gone", async || member_file::load(leecher.repo.dir()).unwrap().is_none().then_some(())).await;
+    poll("its files are gone", async || {
+        member_file::load(leecher.repo.dir())
+            .unwrap()
+            .is_none()
+            .then_some(())
+    })
+    .await;
 
     let leecher = leecher.join(&first, Role::Leecher).await;
     for via in [Via::Direct, Via::Gossip] {
@@ -65,7 +103,10 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
     let master = Node::founder().await;
-    let (removed, other) = (Node::joined(&master, Role::Leecher).await, Node::joined(&master, Role::Leecher).await);
+    let (removed, other) = (
+        Node::joined(&master, Role::Leecher).await,
+        Node::joined(&master, Role::Leecher).await,
+    );
     let specs = [&removed, &other].map(|node| {
         let membership = node.cluster.membership().unwrap();
         let spec = model::TaskSpec {
@@ -78,11 +119,16 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
             not_after_ms: crate::base::time::unix_ms() + 600_000,
             priority: 0,
         };
-        spec.sign(membership.certificate, node.repo.keypair()).unwrap()
+        spec.sign(membership.certificate, node.repo.keypair())
+            .unwrap()
     });
     let peer = removed.net.local_peer();
     removed.stop().await;
-    let error = master.cluster.remove_leecher(peer, false).await.unwrap_err();
+    let error = master
+        .cluster
+        .remove_leecher(peer, false)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("--force"), "{error}");
     master.cluster.remove_leecher(peer, true).await.unwrap();
 
@@ -101,28 +147,57 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
                 .is_ok()
         );
     }
-    poll("the other one's task is accepted", async || master.cluster.task(taken).await.ok()).await;
-    assert_eq!(master.cluster.task(dropped).await.unwrap_err().kind(), Kind::NotFound);
+    poll("the other one's task is accepted", async || {
+        master.cluster.task(taken).await.ok()
+    })
+    .await;
+    assert_eq!(
+        master.cluster.task(dropped).await.unwrap_err().kind(),
+        Kind::NotFound
+    );
     stop_all([other, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied() {
     let master = Node::founder().await;
-    let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
+    let others = [
+        Node::joined(&master, Role::Master).await,
+        Node::joined(&master, Role::Master).await,
+    ];
     until(&master, "three voters", |status| voters(status) == 3).await;
-    let (link, key) = (master.cluster.link().unwrap(), libp2p::identity::Keypair::generate_ed25519().public());
+    let (link, key) = (
+        master.cluster.link().unwrap(),
+        libp2p::identity::Keypair::generate_ed25519().public(),
+    );
     let side = link.master.as_ref().unwrap();
-    master.cluster.remove_leecher(key.to_peer_id(), true).await.unwrap();
-    let applied =
-        async || crate::cluster::membership::leechers::removed_at(side.raft.state(), &key.to_peer_id()).unwrap();
+    master
+        .cluster
+        .remove_leecher(key.to_peer_id(), true)
+        .await
+        .unwrap();
+    let applied = async || {
+        crate::cluster::membership::leechers::removed_at(side.raft.state(), &key.to_peer_id())
+            .unwrap()
+    };
     let removed_ms = poll("the removal is applied", applied).await;
     stop_all(others).await;
-    poll("no majority answers", async || side.raft.read_barrier().await.err()).await;
+    poll("no majority answers", async || {
+        side.raft.read_barrier().await.err()
+    })
+    .await;
 
     // A later certificate may be that of a new join, which only the leader knows of.
-    for (issued_ms, denied) in [(removed_ms - model::spec::CLOCK_SKEW_MS - 1, true), (removed_ms, false)] {
-        let subject = Subject { peer_key: key.clone(), node: None, role: Role::Leecher, epoch: 1 };
+    for (issued_ms, denied) in [
+        (removed_ms - model::spec::CLOCK_SKEW_MS - 1, true),
+        (removed_ms, false),
+    ] {
+        let subject = Subject {
+            peer_key: key.clone(),
+            node: None,
+            role: Role::Leecher,
+            epoch: 1,
+        };
         let shown = side.key.certify(subject, issued_ms);
         let error = master
             .cluster
@@ -143,17 +218,34 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
     let tasks = Tasks::new();
     let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
     let mut inbound = peer.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
-    master.net.peers().add_address(peer.local_peer(), peer.peers().listen_addrs());
+    master
+        .net
+        .peers()
+        .add_address(peer.local_peer(), peer.peers().listen_addrs());
     let message = format!("{} was removed from the cluster", master.net.local_peer());
-    let claim = ClusterError::Refused { kind: Kind::Denied, message };
+    let claim = ClusterError::Refused {
+        kind: Kind::Denied,
+        message,
+    };
     assert!(claim.is_member_removed());
     let claiming = async {
-        let mut stream = tokio::time::timeout(TIMEOUT, inbound.recv()).await.unwrap().unwrap().stream;
-        frame::read::<_, rpc::Call>(&mut stream, 4096).await.unwrap();
-        frame::write(&mut stream, &rpc::RpcResponse::Error(claim.to_wire())).await.unwrap();
+        let mut stream = tokio::time::timeout(TIMEOUT, inbound.recv())
+            .await
+            .unwrap()
+            .unwrap()
+            .stream;
+        frame::read::<_, rpc::Call>(&mut stream, 4096)
+            .await
+            .unwrap();
+        frame::write(&mut stream, &rpc::RpcResponse::Error(claim.to_wire()))
+            .await
+            .unwrap();
         stream
     };
-    let (removal, _stream) = tokio::join!(master.cluster.remove_leecher(peer.local_peer(), false), claiming);
+    let (removal, _stream) = tokio::join!(
+        master.cluster.remove_leecher(peer.local_peer(), false),
+        claiming
+    );
     assert_eq!(removal.unwrap_err().kind(), Kind::NotFound);
     assert!(!master.cluster.link().unwrap().removed.is_cancelled());
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
@@ -170,18 +262,34 @@ async fn a_removed_master_does_not_pass_its_refusal_on_to_a_worker() {
     services.link.catch_up(TIMEOUT).await.unwrap();
 
     // As during a switch of roles, the master still answers calls for a moment.
-    services.leaving.store(true, std::sync::atomic::Ordering::Relaxed);
+    services
+        .leaving
+        .store(true, std::sync::atomic::Ordering::Relaxed);
     let node = services.link.node.unwrap();
-    crate::cluster::membership::manage::remove(&leader.cluster.link().unwrap(), node).await.unwrap();
+    crate::cluster::membership::manage::remove(&leader.cluster.link().unwrap(), node)
+        .await
+        .unwrap();
 
     // A worker sends this at its start, and a master asks the leader for the answer.
-    let site = CatalogRequest::Site(Site { zone: None, capacity: 1 });
+    let site = CatalogRequest::Site(Site {
+        zone: None,
+        capacity: 1,
+    });
     let forwarded = rpc::RpcRequest::Catalog(Box::new(site));
-    let answer = services.answer(&link.certificate(), state::FEATURE_LEVEL, forwarded).await;
-    assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
+    let answer = services
+        .answer(&link.certificate(), state::FEATURE_LEVEL, forwarded)
+        .await;
+    assert!(
+        matches!(answer, Err(ClusterError::NoLeader { .. })),
+        "{answer:?}"
+    );
 
     // Released masters do pass it on.
-    let refusal = services.link.call(leader.net.local_peer(), rpc::RpcRequest::Status, TIMEOUT).await.unwrap_err();
+    let refusal = services
+        .link
+        .call(leader.net.local_peer(), rpc::RpcRequest::Status, TIMEOUT)
+        .await
+        .unwrap_err();
     assert!(refusal.is_member_removed(), "{refusal}");
     link.note_removal(&refusal);
     assert!(!link.removed.is_cancelled());
@@ -198,8 +306,14 @@ async fn a_master_that_is_starting_is_not_taken_for_an_earlier_release() {
     let caller = Node::start().await;
     let tasks = Tasks::new();
     let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
-    caller.net.peers().add_address(peer.local_peer(), peer.peers().listen_addrs());
-    let call = rpc::Call { certificate: None, ask: rpc::RpcRequest::Level };
+    caller
+        .net
+        .peers()
+        .add_address(peer.local_peer(), peer.peers().listen_addrs());
+    let call = rpc::Call {
+        certificate: None,
+        ask: rpc::RpcRequest::Level,
+    };
 
     // The start falls into each step of the call.
     for delay_ms in 0..30 {
@@ -207,8 +321,14 @@ async fn a_master_that_is_starting_is_not_taken_for_an_earlier_release() {
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
             peer.streams().accept(rpc::PROTOCOLS, Class::Control, 8)
         };
-        let (sent, _inbound) = tokio::join!(rpc::send_call(&caller.net, peer.local_peer(), &call), starting);
-        assert!(!matches!(sent, Err(ClusterError::Outdated { .. })), "after {delay_ms} ms");
+        let (sent, _inbound) = tokio::join!(
+            rpc::send_call(&caller.net, peer.local_peer(), &call),
+            starting
+        );
+        assert!(
+            !matches!(sent, Err(ClusterError::Outdated { .. })),
+            "after {delay_ms} ms"
+        );
     }
 
     assert!(tasks.shutdown(Duration::from_secs(20)).await);

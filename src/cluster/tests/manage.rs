@@ -4,25 +4,55 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_without_an_address_by_way_of_a_peer_that_both_know() {
-    let (master, foreign, between) = (Node::start().await, Node::start().await, Node::start().await);
+    let (master, foreign, between) = (
+        Node::start().await,
+        Node::start().await,
+        Node::start().await,
+    );
     let (joins, alone) = (Node::start().await, Node::start().await);
     foreign.cluster.init().await.unwrap();
     master.cluster.init().await.unwrap();
     for node in [&master, &foreign, &joins] {
-        node.net.peers().connect(between.addrs()[0].clone()).await.unwrap();
+        node.net
+            .peers()
+            .connect(between.addrs()[0].clone())
+            .await
+            .unwrap();
     }
-    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
     // The master announces itself soon after it has met another node.
-    poll("a join by the DHT", async || joins.cluster.join(Vec::new(), &token, Role::Worker).await.ok()).await;
+    poll("a join by the DHT", async || {
+        joins
+            .cluster
+            .join(Vec::new(), &token, Role::Worker)
+            .await
+            .ok()
+    })
+    .await;
     assert_eq!(joins.cluster.membership().unwrap().cluster, token.cluster);
-    let error = alone.cluster.join(Vec::new(), &token, Role::Worker).await.unwrap_err();
+    let error = alone
+        .cluster
+        .join(Vec::new(), &token, Role::Worker)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("--join"), "{error}");
     stop_all([joins, alone, between, foreign, master]).await;
 }
 
 async fn noop(node: &Node) {
-    let submitted = node.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
-    node.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
+    let submitted = node
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
+    node.cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .unwrap();
 }
 
 fn peer(node: &Node) -> String {
@@ -30,7 +60,10 @@ fn peer(node: &Node) -> String {
 }
 
 fn member<'a>(status: &'a ClusterStatus, node: &Node) -> Option<&'a MemberStatus> {
-    status.members.iter().find(|m| m.peer == node.net.local_peer())
+    status
+        .members
+        .iter()
+        .find(|m| m.peer == node.net.local_peer())
 }
 
 async fn three() -> [Node; 3] {
@@ -45,17 +78,36 @@ async fn three() -> [Node; 3] {
 async fn the_leader_passes_the_leadership_on_and_leaves() {
     let [first, second, third] = three().await;
     let worker = Node::joined(&second, Role::Worker).await;
-    let error = second.cluster.transfer_leader(Some(&peer(&worker))).await.unwrap_err();
-    assert!(error.to_string().contains("is a worker, and only masters lead"), "{error}");
+    let error = second
+        .cluster
+        .transfer_leader(Some(&peer(&worker)))
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("is a worker, and only masters lead"),
+        "{error}"
+    );
     worker.cluster.leave(false).await.unwrap();
     worker.stop().await;
     // Any master may be asked, and any voter may lead.
-    let leader = second.cluster.transfer_leader(Some(&peer(&third))).await.unwrap();
+    let leader = second
+        .cluster
+        .transfer_leader(Some(&peer(&third)))
+        .await
+        .unwrap();
     assert_eq!(leader, third.net.local_peer());
     noop(&first).await;
     let cluster = third.cluster.leave(false).await.unwrap();
-    assert!(third.cluster.membership().is_none() && member_file::load_key(third.repo.dir()).unwrap().is_none());
-    let left = until(&first, "two voters", |s| voters(s) == 2 && s.leader.is_some()).await;
+    assert!(
+        third.cluster.membership().is_none()
+            && member_file::load_key(third.repo.dir()).unwrap().is_none()
+    );
+    let left = until(&first, "two voters", |s| {
+        voters(s) == 2 && s.leader.is_some()
+    })
+    .await;
     assert!(left.cluster == cluster && member(&left, &third).is_none());
     noop(&second).await;
     // Of two voters too one can go.
@@ -77,14 +129,27 @@ async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
     let [first, second, third] = three().await;
     for (drained, other) in [(&second, &third), (&third, &second)] {
         first.cluster.drain(&peer(drained), true).await.unwrap();
-        assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), other.net.local_peer());
+        assert_eq!(
+            first.cluster.transfer_leader(None).await.unwrap(),
+            other.net.local_peer()
+        );
         other.cluster.drain(&peer(drained), false).await.unwrap();
-        other.cluster.transfer_leader(Some(&peer(&first))).await.unwrap();
-        until(&first, "it leads again", |s| s.leader == Some(first.net.local_peer())).await;
+        other
+            .cluster
+            .transfer_leader(Some(&peer(&first)))
+            .await
+            .unwrap();
+        until(&first, "it leads again", |s| {
+            s.leader == Some(first.net.local_peer())
+        })
+        .await;
     }
     // It votes until the leader's next look at the voters.
     first.cluster.remove(&peer(&third), false).await.unwrap();
-    assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), second.net.local_peer());
+    assert_eq!(
+        first.cluster.transfer_leader(None).await.unwrap(),
+        second.net.local_peer()
+    );
     stop_all([third, second, first]).await;
 }
 
@@ -102,7 +167,9 @@ async fn a_leader_that_stops_hands_over_first() {
     // Without an election timeout: the next leader is known already.
     let next = first.cluster.raft().unwrap().status();
     assert!(
-        next.leader.is_some_and(|leader| Some(leader) != status.leader) && next.term == status.term + 1,
+        next.leader
+            .is_some_and(|leader| Some(leader) != status.leader)
+            && next.term == status.term + 1,
         "{next:?}"
     );
     first.stop().await;
@@ -114,13 +181,18 @@ async fn a_leader_that_stops_hands_over_first() {
 async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
     let first = Node::founder().await;
     let error = first.cluster.leave(false).await.unwrap_err();
-    assert!(error.kind() == Kind::Conflict && error.to_string().contains("only master"), "{error}");
+    assert!(
+        error.kind() == Kind::Conflict && error.to_string().contains("only master"),
+        "{error}"
+    );
     let second = Node::joined(&first, Role::Master).await;
     until(&first, "a learner", |s| s.members.len() == 2).await;
     noop(&first).await;
     first.cluster.leave(false).await.unwrap();
-    let status =
-        until(&second, "it leads", |s| s.leader == Some(second.net.local_peer()) && s.members.len() == 1).await;
+    let status = until(&second, "it leads", |s| {
+        s.leader == Some(second.net.local_peer()) && s.members.len() == 1
+    })
+    .await;
     assert_eq!(voters(&status), 1);
     noop(&second).await;
     second.cluster.leave(true).await.unwrap();
@@ -131,23 +203,55 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
 async fn members_are_drained_and_removed_by_a_master_and_told_so() {
     let [first, second, third] = three().await;
     let worker = Node::joined(&second, Role::Worker).await;
-    let error = worker.cluster.remove(&peer(&third), false).await.unwrap_err();
+    let error = worker
+        .cluster
+        .remove(&peer(&third), false)
+        .await
+        .unwrap_err();
     assert!(matches!(error, ClusterError::NeedsMaster { .. }), "{error}");
     let error = first.cluster.remove("nobody", false).await.unwrap_err();
-    assert!(error.kind() == Kind::NotFound && error.to_string().contains("cluster peers"), "{error}");
+    assert!(
+        error.kind() == Kind::NotFound && error.to_string().contains("cluster peers"),
+        "{error}"
+    );
 
-    assert_eq!(second.cluster.drain(&peer(&worker), true).await.unwrap().state.to_string(), "draining");
-    until(&first, "drained", |s| member(s, &worker).is_some_and(|m| m.state == "draining")).await;
+    assert_eq!(
+        second
+            .cluster
+            .drain(&peer(&worker), true)
+            .await
+            .unwrap()
+            .state
+            .to_string(),
+        "draining"
+    );
+    until(&first, "drained", |s| {
+        member(s, &worker).is_some_and(|m| m.state == "draining")
+    })
+    .await;
     noop(&first).await;
-    assert_eq!(worker.data.runs.load(Ordering::SeqCst), 0, "a master runs the task");
+    assert_eq!(
+        worker.data.runs.load(Ordering::SeqCst),
+        0,
+        "a master runs the task"
+    );
     second.cluster.drain(&peer(&worker), false).await.unwrap();
-    until(&first, "it is back", |s| member(s, &worker).is_some_and(|m| m.state == "alive")).await;
+    until(&first, "it is back", |s| {
+        member(s, &worker).is_some_and(|m| m.state == "alive")
+    })
+    .await;
 
     for (by, gone) in [(&first, &worker), (&second, &third)] {
         by.cluster.remove(&peer(gone), false).await.unwrap();
-        poll("it knows that it is no member", async || gone.cluster.membership().is_none().then_some(())).await;
+        poll("it knows that it is no member", async || {
+            gone.cluster.membership().is_none().then_some(())
+        })
+        .await;
     }
-    until(&first, "two masters", |s| s.members.len() == 2 && voters(s) == 2).await;
+    until(&first, "two masters", |s| {
+        s.members.len() == 2 && voters(s) == 2
+    })
+    .await;
     // By the same repos.
     let worker = worker.join(&first, Role::Worker).await;
     let third = third.join(&first, Role::Master).await;
@@ -162,20 +266,49 @@ async fn a_running_member_switches_its_role() {
     let second = Node::joined(&first, Role::Worker).await;
     let third = Node::joined(&first, Role::Worker).await;
     for node in [&second, &third] {
-        let now = first.cluster.set_role(&peer(node), Role::Master).await.unwrap();
+        let now = first
+            .cluster
+            .set_role(&peer(node), Role::Master)
+            .await
+            .unwrap();
         assert_eq!(now.role, Role::Master);
     }
     until(&third, "three voters", |s| voters(s) == 3).await;
     // The leader gives up its own role.
-    let leader = [&first, &second, &third].into_iter().find(|node| node.cluster.raft().unwrap().status().is_leader);
+    let leader = [&first, &second, &third]
+        .into_iter()
+        .find(|node| node.cluster.raft().unwrap().status().is_leader);
     let leader = leader.unwrap();
-    assert_eq!(leader.cluster.set_role(&peer(leader), Role::Worker).await.unwrap().role, Role::Worker);
-    let others: Vec<_> = [&first, &second, &third].into_iter().filter(|node| peer(node) != peer(leader)).collect();
-    let is_worker = |s: &ClusterStatus| member(s, leader).is_some_and(|m| m.role == Role::Worker && m.state == "alive");
-    until(others[0], "a worker and two voters", |s| is_worker(s) && voters(s) == 2).await;
+    assert_eq!(
+        leader
+            .cluster
+            .set_role(&peer(leader), Role::Worker)
+            .await
+            .unwrap()
+            .role,
+        Role::Worker
+    );
+    let others: Vec<_> = [&first, &second, &third]
+        .into_iter()
+        .filter(|node| peer(node) != peer(leader))
+        .collect();
+    let is_worker = |s: &ClusterStatus| {
+        member(s, leader).is_some_and(|m| m.role == Role::Worker && m.state == "alive")
+    };
+    until(others[0], "a worker and two voters", |s| {
+        is_worker(s) && voters(s) == 2
+    })
+    .await;
     noop(others[1]).await;
-    others[0].cluster.set_role(&peer(leader), Role::Leecher).await.unwrap();
-    poll("it is a leecher", async || (leader.cluster.membership()?.role == Role::Leecher).then_some(())).await;
+    others[0]
+        .cluster
+        .set_role(&peer(leader), Role::Leecher)
+        .await
+        .unwrap();
+    poll("it is a leecher", async || {
+        (leader.cluster.membership()?.role == Role::Leecher).then_some(())
+    })
+    .await;
     noop(leader).await;
     stop_all([third, second, first]).await;
 }
@@ -190,14 +323,25 @@ async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
     })
     .await;
     worker.data.gate.send_replace(false);
-    let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
-    poll("it runs", async || (worker.data.runs.load(Ordering::SeqCst) == 2).then_some(())).await;
+    let task = master
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap()
+        .id;
+    poll("it runs", async || {
+        (worker.data.runs.load(Ordering::SeqCst) == 2).then_some(())
+    })
+    .await;
     master.cluster.drain(&peer(&worker), true).await.unwrap();
     noop(&master).await;
     worker.data.gate.send_replace(true);
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     let done = master.cluster.task(task).await.unwrap();
-    assert_eq!((done.state, done.attempts, done.worker), (TaskState::Completed, 1, Some(worker.net.local_peer())));
+    assert_eq!(
+        (done.state, done.attempts, done.worker),
+        (TaskState::Completed, 1, Some(worker.net.local_peer()))
+    );
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
     stop_all([worker, master]).await;
 }
@@ -210,14 +354,25 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
         let name = peer(&worker);
         let dir = worker.stop().await;
         let mut file = member_file::load(dir.path()).unwrap().unwrap();
-        let token = first.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
-        file.next = Some(member_file::NextRole { role: Role::Master, token, removed });
+        let token = first
+            .cluster
+            .token_create(Role::Master, TIMEOUT)
+            .await
+            .unwrap();
+        file.next = Some(member_file::NextRole {
+            role: Role::Master,
+            token,
+            removed,
+        });
         member_file::save(dir.path(), &file).unwrap();
         if removed {
             first.cluster.remove(&name, false).await.unwrap();
         }
         let worker = Node::start_in(dir).await;
-        poll("it is a master", async || (worker.cluster.membership()?.role == Role::Master).then_some(())).await;
+        poll("it is a master", async || {
+            (worker.cluster.membership()?.role == Role::Master).then_some(())
+        })
+        .await;
         worker.cluster.leave(false).await.unwrap();
         worker.stop().await;
     }
@@ -231,13 +386,24 @@ async fn a_master_that_restarts_while_it_becomes_a_worker_can_be_a_master_again(
     let dir = third.stop().await;
 
     let mut file = member_file::load(dir.path()).unwrap().unwrap();
-    let token = first.cluster.token_create(Role::Worker, 4 * TIMEOUT).await.unwrap();
-    file.next = Some(member_file::NextRole { role: Role::Worker, token, removed: true });
+    let token = first
+        .cluster
+        .token_create(Role::Worker, 4 * TIMEOUT)
+        .await
+        .unwrap();
+    file.next = Some(member_file::NextRole {
+        role: Role::Worker,
+        token,
+        removed: true,
+    });
     member_file::save(dir.path(), &file).unwrap();
     first.cluster.remove(&name, true).await.unwrap();
 
     let third = Node::start_in(dir).await;
-    poll("it is a worker", async || (third.cluster.membership()?.role == Role::Worker).then_some(())).await;
+    poll("it is a worker", async || {
+        (third.cluster.membership()?.role == Role::Worker).then_some(())
+    })
+    .await;
 
     first.cluster.set_role(&name, Role::Master).await.unwrap();
     until(&third, "three voters", |s| voters(s) == 3).await;
@@ -251,12 +417,23 @@ async fn a_master_switches_roles_that_has_missed_its_own_removal() {
     let name = peer(&third);
     let dir = third.stop().await;
     let mut file = member_file::load(dir.path()).unwrap().unwrap();
-    let token = first.cluster.token_create(Role::Worker, 4 * TIMEOUT).await.unwrap();
-    file.next = Some(member_file::NextRole { role: Role::Worker, token, removed: false });
+    let token = first
+        .cluster
+        .token_create(Role::Worker, 4 * TIMEOUT)
+        .await
+        .unwrap();
+    file.next = Some(member_file::NextRole {
+        role: Role::Worker,
+        token,
+        removed: false,
+    });
     member_file::save(dir.path(), &file).unwrap();
     first.cluster.remove(&name, true).await.unwrap();
     let third = Node::start_in(dir).await;
-    poll("it is a worker", async || (third.cluster.membership()?.role == Role::Worker).then_some(())).await;
+    poll("it is a worker", async || {
+        (third.cluster.membership()?.role == Role::Worker).then_some(())
+    })
+    .await;
     stop_all([third, second, first]).await;
 }
 
@@ -277,7 +454,10 @@ async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
                 AlertEvent::Checked(_) => false,
             })
         });
-        tokio::time::timeout(TIMEOUT, wanted.next()).await.expect(name).unwrap();
+        tokio::time::timeout(TIMEOUT, wanted.next())
+            .await
+            .expect(name)
+            .unwrap();
     };
     let second = Node::joined(&master, Role::Master).await;
     hear(true, "two-masters").await;

@@ -12,9 +12,17 @@ async fn a_redirect_to_a_former_master_does_not_replace_the_running_ones() {
 
     let tasks = Tasks::new();
     let (replaying, _) = gossip::unauthenticated_peer(&tasks).await;
-    let mut inbound = replaying.streams().accept(rpc::PROTOCOLS, Class::Control, 16);
-    let founder = MasterInfo { peer: PeerId::random(), addrs: Vec::new() };
-    let redirect = rpc::RpcResponse::Elsewhere { leader: None, masters: vec![founder.clone()] };
+    let mut inbound = replaying
+        .streams()
+        .accept(rpc::PROTOCOLS, Class::Control, 16);
+    let founder = MasterInfo {
+        peer: PeerId::random(),
+        addrs: Vec::new(),
+    };
+    let redirect = rpc::RpcResponse::Elsewhere {
+        leader: None,
+        masters: vec![founder.clone()],
+    };
     tasks.spawn("redirects", async move {
         while let Some(mut call) = inbound.recv().await {
             let _ = frame::read::<_, ciborium::Value>(&mut call.stream, 4096).await;
@@ -24,15 +32,24 @@ async fn a_redirect_to_a_former_master_does_not_replace_the_running_ones() {
     });
 
     let mut masters = link.masters();
-    masters.push(MasterInfo { peer: replaying.local_peer(), addrs: replaying.peers().listen_addrs() });
+    masters.push(MasterInfo {
+        peer: replaying.local_peer(),
+        addrs: replaying.peers().listen_addrs(),
+    });
     poll("the leecher follows the redirect", async || {
         link.update_masters(masters.clone());
         link.set_leader(Some(replaying.local_peer()));
-        link.call_leader(rpc::RpcRequest::Settings, TIMEOUT).await.unwrap();
+        link.call_leader(rpc::RpcRequest::Settings, TIMEOUT)
+            .await
+            .unwrap();
         link.masters().contains(&founder).then_some(())
     })
     .await;
-    assert!(link.masters().iter().any(|known| known.peer == master.net.local_peer()));
+    assert!(
+        link.masters()
+            .iter()
+            .any(|known| known.peer == master.net.local_peer())
+    );
 
     drop(link);
     assert!(tasks.shutdown(Duration::from_secs(20)).await);

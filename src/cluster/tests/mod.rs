@@ -98,7 +98,12 @@ impl Default for CountingDataPlane {
 
 /// Content that no member can copy.
 fn unavailable(number: u32) -> Cid {
-    Cid::new_v1(UNAVAILABLE_CODEC, crate::base::cid::Hash::Sha2_256.digest(&number.to_be_bytes()).unwrap())
+    Cid::new_v1(
+        UNAVAILABLE_CODEC,
+        crate::base::cid::Hash::Sha2_256
+            .digest(&number.to_be_bytes())
+            .unwrap(),
+    )
 }
 
 const UNAVAILABLE_CODEC: u64 = 0x71;
@@ -148,9 +153,25 @@ impl DataPlane for CountingDataPlane {
         Box::pin(async {})
     }
 
-    fn output(&self, _: TaskId, _: Fence, offset: u64, _: Duration) -> BoxFuture<'static, TaskOutput> {
-        let data = b"printed".get(offset as usize..).unwrap_or_default().to_vec();
-        Box::pin(async move { TaskOutput { offset, data, printed: 7, ..TaskOutput::default() } })
+    fn output(
+        &self,
+        _: TaskId,
+        _: Fence,
+        offset: u64,
+        _: Duration,
+    ) -> BoxFuture<'static, TaskOutput> {
+        let data = b"printed"
+            .get(offset as usize..)
+            .unwrap_or_default()
+            .to_vec();
+        Box::pin(async move {
+            TaskOutput {
+                offset,
+                data,
+                printed: 7,
+                ..TaskOutput::default()
+            }
+        })
     }
 
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
@@ -162,16 +183,28 @@ impl DataPlane for CountingDataPlane {
             });
         }
         if self.full.load(Ordering::SeqCst) {
-            return Box::pin(async { Err(CopyError { reason: "no space".into(), full: true }) });
+            return Box::pin(async {
+                Err(CopyError {
+                    reason: "no space".into(),
+                    full: true,
+                })
+            });
         }
         let broken = self.broken.load(Ordering::SeqCst) || cid.codec() == UNAVAILABLE_CODEC;
         if !broken {
             self.incomplete.lock().unwrap().remove(&owner);
             self.copies.lock().unwrap().insert(owner, cid);
         }
-        Box::pin(
-            async move { if broken { Err(CopyError { reason: "no provider".into(), full: false }) } else { Ok(()) } },
-        )
+        Box::pin(async move {
+            if broken {
+                Err(CopyError {
+                    reason: "no provider".into(),
+                    full: false,
+                })
+            } else {
+                Ok(())
+            }
+        })
     }
 
     fn member_keys(&self) -> &'static [super::settings::ClusterKey] {
@@ -201,7 +234,11 @@ impl DataPlane for CountingDataPlane {
 
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
         let copies = self.copies.lock().unwrap();
-        let kept = copies.keys().filter(|owner| owner.starts_with(&prefix)).cloned().collect();
+        let kept = copies
+            .keys()
+            .filter(|owner| owner.starts_with(&prefix))
+            .cloned()
+            .collect();
         Box::pin(async { kept })
     }
 
@@ -232,8 +269,10 @@ impl Node {
         node.cluster.init().await.unwrap();
 
         let raft = node.cluster.raft().unwrap();
-        poll("the feature level rises", async || (raft.state().level().unwrap() == state::FEATURE_LEVEL).then_some(()))
-            .await;
+        poll("the feature level rises", async || {
+            (raft.state().level().unwrap() == state::FEATURE_LEVEL).then_some(())
+        })
+        .await;
         node
     }
 
@@ -243,7 +282,12 @@ impl Node {
             kinds: kinds.iter().map(|kind| (*kind).to_owned()).collect(),
             ..CountingDataPlane::default()
         };
-        Node::start_with(Clock::default(), Arc::new(tempfile::tempdir().unwrap()), data).await
+        Node::start_with(
+            Clock::default(),
+            Arc::new(tempfile::tempdir().unwrap()),
+            data,
+        )
+        .await
     }
 
     async fn start_in(dir: Arc<tempfile::TempDir>) -> Node {
@@ -254,8 +298,18 @@ impl Node {
         Node::start_with(clock, dir, CountingDataPlane::default()).await
     }
 
-    async fn start_with(clock: Clock, dir: Arc<tempfile::TempDir>, data: CountingDataPlane) -> Node {
-        Node::start_at(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()], clock, dir, data).await
+    async fn start_with(
+        clock: Clock,
+        dir: Arc<tempfile::TempDir>,
+        data: CountingDataPlane,
+    ) -> Node {
+        Node::start_at(
+            vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()],
+            clock,
+            dir,
+            data,
+        )
+        .await
     }
 
     async fn start_at(
@@ -266,12 +320,29 @@ impl Node {
     ) -> Node {
         let repo = open_repo(&dir).await;
         let tasks = Tasks::new();
-        let net = NetOptions { listen, ..NetOptions::new(repo.keypair().clone()) };
-        let net = Net::start(net, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
+        let net = NetOptions {
+            listen,
+            ..NetOptions::new(repo.keypair().clone())
+        };
+        let net = Net::start(net, Arc::new(MemoryDhtStore::default()), &tasks)
+            .await
+            .unwrap();
         let data = Arc::new(data);
-        let options = ClusterOptions { repo: repo.clone(), net: net.clone(), data: data.clone(), timing: Timing::LAN };
+        let options = ClusterOptions {
+            repo: repo.clone(),
+            net: net.clone(),
+            data: data.clone(),
+            timing: Timing::LAN,
+        };
         let cluster = Cluster::start_by(clock, options, &tasks).await.unwrap();
-        Node { _dir: dir, repo, net, tasks, cluster, data }
+        Node {
+            _dir: dir,
+            repo,
+            net,
+            tasks,
+            cluster,
+            data,
+        }
     }
 
     /// A master's features.
@@ -294,8 +365,15 @@ impl Node {
     }
 
     async fn join(self, master: &Node, role: Role) -> Node {
-        let token = master.cluster.token_create(role, Duration::from_secs(60)).await.unwrap();
-        self.cluster.join(master.addrs(), &token, role).await.unwrap();
+        let token = master
+            .cluster
+            .token_create(role, Duration::from_secs(60))
+            .await
+            .unwrap();
+        self.cluster
+            .join(master.addrs(), &token, role)
+            .await
+            .unwrap();
         self
     }
 }
@@ -310,7 +388,10 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) {
 async fn open_repo(dir: &tempfile::TempDir) -> Repo {
     poll("the repo is unlocked", async || {
         let path = dir.path().to_owned();
-        match crate::base::spawn_blocking(move || Repo::open(&path, StoreOptions::default())).await.unwrap() {
+        match crate::base::spawn_blocking(move || Repo::open(&path, StoreOptions::default()))
+            .await
+            .unwrap()
+        {
             Err(crate::store::StoreError::Locked { .. }) => None,
             opened => Some(opened.unwrap()),
         }
@@ -329,12 +410,21 @@ pub(crate) async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>)
             pause.tick().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, asking).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, asking)
+        .await
+        .unwrap_or_else(|_| panic!("never: {what}"))
 }
 
 /// Polls the status until `wanted` accepts it.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
-    poll(what, async || node.cluster.status().await.ok().filter(|status| wanted(status))).await
+    poll(what, async || {
+        node.cluster
+            .status()
+            .await
+            .ok()
+            .filter(|status| wanted(status))
+    })
+    .await
 }
 
 fn voters(status: &ClusterStatus) -> usize {
@@ -346,14 +436,33 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
     let master = Node::start().await;
     let cluster = master.cluster.init().await.unwrap().cluster;
     let node = Node::start().await;
-    let try_join = async |token: &Token, role| node.cluster.join(master.addrs(), token, role).await.unwrap_err();
+    let try_join = async |token: &Token, role| {
+        node.cluster
+            .join(master.addrs(), token, role)
+            .await
+            .unwrap_err()
+    };
 
-    let worker = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    let worker = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
     let error = try_join(&worker, Role::Master).await;
-    assert!(matches!(error, ClusterError::Token(TokenError::Role { .. })), "{error}");
-    let expired = master.cluster.token_create(Role::Worker, Duration::ZERO).await.unwrap();
+    assert!(
+        matches!(error, ClusterError::Token(TokenError::Role { .. })),
+        "{error}"
+    );
+    let expired = master
+        .cluster
+        .token_create(Role::Worker, Duration::ZERO)
+        .await
+        .unwrap();
     let error = try_join(&expired, Role::Worker).await;
-    assert!(matches!(error, ClusterError::Token(TokenError::Expired { .. })), "{error}");
+    assert!(
+        matches!(error, ClusterError::Token(TokenError::Expired { .. })),
+        "{error}"
+    );
     let other = ClusterKey::from_seed(random::bytes());
     let foreign = Token::create(&other, [1; 16], Role::Worker, u64::MAX);
     let error = try_join(&foreign, Role::Worker).await;
@@ -361,17 +470,34 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
     let mut forged = foreign;
     forged.cluster = cluster;
     let error = try_join(&forged, Role::Worker).await;
-    assert!(error.kind() == Kind::Denied && error.to_string().contains("altered"), "{error}");
+    assert!(
+        error.kind() == Kind::Denied && error.to_string().contains("altered"),
+        "{error}"
+    );
     // A peer without a cluster, and an address without a peer.
     let plain = Node::start().await;
-    let error = node.cluster.join(plain.addrs(), &worker, Role::Worker).await.unwrap_err();
+    let error = node
+        .cluster
+        .join(plain.addrs(), &worker, Role::Worker)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("in no cluster"), "{error}");
     let unreachable = vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()];
-    let error = node.cluster.join(unreachable, &worker, Role::Worker).await.unwrap_err();
+    let error = node
+        .cluster
+        .join(unreachable, &worker, Role::Worker)
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), Kind::Offline, "{error}");
     assert!(node.cluster.membership().is_none());
-    assert!(matches!(node.cluster.status().await, Err(ClusterError::NotMember)));
-    node.cluster.join(master.addrs(), &worker, Role::Leecher).await.unwrap();
+    assert!(matches!(
+        node.cluster.status().await,
+        Err(ClusterError::NotMember)
+    ));
+    node.cluster
+        .join(master.addrs(), &worker, Role::Leecher)
+        .await
+        .unwrap();
     stop_all([node, plain, master]).await;
 }
 
@@ -384,14 +510,26 @@ async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
     until(&third, "the joined master knows", |s| voters(s) == 3).await;
     // Any master forwards to the leader.
     let worker = Node::joined(&third, Role::Worker).await;
-    let submitted = third.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
-    third.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
+    let submitted = third
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
+    third
+        .cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .unwrap();
 
     let peer = second.net.local_peer();
     let dir = second.stop().await;
     let second = Node::start_in(dir).await;
     let new = second.addrs();
-    let knows = |s: &ClusterStatus| s.members.iter().any(|m| m.peer == peer && m.addresses == new);
+    let knows = |s: &ClusterStatus| {
+        s.members
+            .iter()
+            .any(|m| m.peer == peer && m.addresses == new)
+    };
     until(&first, "the new address", knows).await;
     until(&worker, "the new address at a worker", knows).await;
     stop_all([worker, third, second, first]).await;
@@ -400,7 +538,11 @@ async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raft_timers_default_to_a_local_network() {
     let first = Node::founder().await;
-    let lan = Timing { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800 };
+    let lan = Timing {
+        heartbeat_ms: 100,
+        election_min_ms: 400,
+        election_max_ms: 800,
+    };
     assert_eq!(first.cluster.raft().unwrap().timing(), lan);
     first.stop().await;
 }
@@ -412,7 +554,10 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
     let second = Node::joined(&first, Role::Master).await;
     // A joined master passes them on as well, and keeps them over a restart, whatever its own options are.
     let second = Node::start_in(second.stop().await).await;
-    until(&second, "the leader has found it again", |s| s.leader.is_some()).await;
+    until(&second, "the leader has found it again", |s| {
+        s.leader.is_some()
+    })
+    .await;
     let third = Node::joined(&second, Role::Master).await;
     for node in [&first, &second, &third] {
         assert_eq!(node.cluster.raft().unwrap().timing(), Timing::WAN);
@@ -425,7 +570,11 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
 async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
     let master = Node::founder().await;
     // A member with a valid certificate that takes the assignment and then stays silent.
-    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
     let silent = Node::start().await;
     let request = rpc::JoinRequest {
         role: Role::Worker,
@@ -433,10 +582,22 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
         peer_key: silent.repo.keypair().public().encode_protobuf(),
         addrs: Vec::new(),
     };
-    let joined = join::join(&silent.net, &Clock::default(), master.addrs(), &token, request).await.unwrap();
+    let joined = join::join(
+        &silent.net,
+        &Clock::default(),
+        master.addrs(),
+        &token,
+        request,
+    )
+    .await
+    .unwrap();
     let open = async || {
-        let (_, mut stream) =
-            silent.net.streams().open(master.net.local_peer(), &[PROTOCOL], Class::Control).await.unwrap();
+        let (_, mut stream) = silent
+            .net
+            .streams()
+            .open(master.net.local_peer(), &[PROTOCOL], Class::Control)
+            .await
+            .unwrap();
         let hello = ToLeader::Hello {
             certificate: Box::new(joined.admission.certificate.clone()),
             storage_id: silent.repo.storage_id(),
@@ -447,24 +608,52 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
         };
         frame::write(&mut stream, &hello).await.unwrap();
         let welcome: Option<ToWorker> = frame::read(&mut stream, MAX_FRAME_BYTES).await.unwrap();
-        assert!(matches!(welcome, Some(ToWorker::Welcome { .. })), "{welcome:?}");
+        assert!(
+            matches!(welcome, Some(ToWorker::Welcome { .. })),
+            "{welcome:?}"
+        );
         stream
     };
     let mut stream = open().await;
-    let submitted = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
+    let submitted = master
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
     let assigned: Option<ToWorker> = frame::read(&mut stream, MAX_FRAME_BYTES).await.unwrap();
-    let Some(ToWorker::Assign { task, fence, .. }) = assigned else { panic!("{assigned:?}") };
+    let Some(ToWorker::Assign { task, fence, .. }) = assigned else {
+        panic!("{assigned:?}")
+    };
     assert_eq!(task, submitted.id);
     let worker = Node::joined(&master, Role::Worker).await;
-    let outcome = master.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
-    let ReceiptBody::Outcome { worker: ran, .. } = outcome.body else { panic!("no outcome") };
+    let outcome = master
+        .cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .unwrap();
+    let ReceiptBody::Outcome { worker: ran, .. } = outcome.body else {
+        panic!("no outcome")
+    };
     assert_eq!(ran, Some(worker.net.local_peer()));
     let record = master.cluster.task(task).await.unwrap();
     assert!(record.fence.unwrap() > fence && record.attempts == 2);
 
     let mut stream = open().await;
-    let outcome = Outcome::Success { result: None, bytes: 0 };
-    frame::write(&mut stream, &ToLeader::Complete { seq: 3, task, fence, outcome }).await.unwrap();
+    let outcome = Outcome::Success {
+        result: None,
+        bytes: 0,
+    };
+    frame::write(
+        &mut stream,
+        &ToLeader::Complete {
+            seq: 3,
+            task,
+            fence,
+            outcome,
+        },
+    )
+    .await
+    .unwrap();
     loop {
         match frame::read(&mut stream, MAX_FRAME_BYTES).await.unwrap() {
             Some(ToWorker::CompleteAck { seq, verdict }) => {
@@ -487,9 +676,25 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
     let dir = worker.stop().await;
     let key = member_file::load_key(master.repo.dir()).unwrap().unwrap();
     let mut file = member_file::load(dir.path()).unwrap().unwrap();
-    let Certificate { node, role, epoch, issued_ms, .. } = file.certificate.clone();
-    let peer_key = libp2p::identity::PublicKey::try_decode_protobuf(&file.certificate.peer_key).unwrap();
-    file.certificate = key.certify_until(Subject { peer_key, node, role, epoch }, issued_ms, Some(issued_ms + 1));
+    let Certificate {
+        node,
+        role,
+        epoch,
+        issued_ms,
+        ..
+    } = file.certificate.clone();
+    let peer_key =
+        libp2p::identity::PublicKey::try_decode_protobuf(&file.certificate.peer_key).unwrap();
+    file.certificate = key.certify_until(
+        Subject {
+            peer_key,
+            node,
+            role,
+            epoch,
+        },
+        issued_ms,
+        Some(issued_ms + 1),
+    );
     assert!(!Cluster::has_expired_on_disk(dir.path()).unwrap());
     member_file::save(dir.path(), &file).unwrap();
     assert!(Cluster::has_expired_on_disk(dir.path()).unwrap());
@@ -497,12 +702,31 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
     let worker = Node::start_in(dir).await;
     assert!(worker.cluster.membership().is_none());
     let advice = worker.cluster.status().await.unwrap_err().to_string();
-    assert!(advice.contains("expired") && advice.contains("--join") && !advice.contains("cluster init"), "{advice}");
-    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
-    worker.cluster.join(master.addrs(), &token, Role::Worker).await.unwrap();
+    assert!(
+        advice.contains("expired") && advice.contains("--join") && !advice.contains("cluster init"),
+        "{advice}"
+    );
+    let token = master
+        .cluster
+        .token_create(Role::Worker, TIMEOUT)
+        .await
+        .unwrap();
+    worker
+        .cluster
+        .join(master.addrs(), &token, Role::Worker)
+        .await
+        .unwrap();
     assert_eq!(worker.cluster.membership().unwrap().cluster, cluster);
-    let submitted = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
-    master.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
+    let submitted = master
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
+    master
+        .cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .unwrap();
     stop_all([worker, master]).await;
 }
 

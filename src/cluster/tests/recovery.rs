@@ -4,8 +4,15 @@ use super::*;
 use crate::cluster::membership::admission;
 
 async fn noop(node: &Node) -> TaskRecord {
-    let submitted = node.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
-    node.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
+    let submitted = node
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
+    node.cluster
+        .wait_outcome(submitted.id, TIMEOUT)
+        .await
+        .unwrap();
     node.cluster.task(submitted.id).await.unwrap()
 }
 
@@ -14,7 +21,10 @@ async fn noop(node: &Node) -> TaskRecord {
 async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let first = Node::start().await;
     let cluster = first.cluster.init().await.unwrap().cluster;
-    let [second, third] = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    let [second, third] = [
+        Node::joined(&first, Role::Master).await,
+        Node::joined(&first, Role::Master).await,
+    ];
     until(&first, "three voters", |s| voters(s) == 3).await;
     let worker = Node::joined(&first, Role::Worker).await;
     let before = noop(&worker).await;
@@ -23,9 +33,18 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
 
     let survivor = open_repo(&dir).await;
     let recovered = Cluster::recover(&survivor).await.unwrap();
-    assert_eq!((recovered.cluster, recovered.epoch, recovered.removed.len()), (cluster, 2, 2));
+    assert_eq!(
+        (recovered.cluster, recovered.epoch, recovered.removed.len()),
+        (cluster, 2, 2)
+    );
     // As after an interruption.
-    assert_eq!(Cluster::recover_with(&survivor, Timing::WAN).await.unwrap().epoch, 3);
+    assert_eq!(
+        Cluster::recover_with(&survivor, Timing::WAN)
+            .await
+            .unwrap()
+            .epoch,
+        3
+    );
     survivor.close().await;
     drop(survivor);
     let first = Node::start_in(dir).await;
@@ -34,19 +53,33 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     assert_eq!(first.cluster.task(before.id).await.unwrap(), before);
     worker.cluster.meet(first.addrs()).await.unwrap();
     let after = noop(&worker).await;
-    assert!(after.fence > before.fence && after.fence.unwrap().epoch == 3, "{after:?}");
+    assert!(
+        after.fence > before.fence && after.fence.unwrap().epoch == 3,
+        "{after:?}"
+    );
 
     // A lost master that returns ends its membership by itself, and new ones join.
     let second = Node::start_in(second).await;
-    second.net.peers().connect(first.addrs()[0].clone()).await.unwrap();
-    poll("it is no member", async || second.cluster.membership().is_none().then_some(())).await;
+    second
+        .net
+        .peers()
+        .connect(first.addrs()[0].clone())
+        .await
+        .unwrap();
+    poll("it is no member", async || {
+        second.cluster.membership().is_none().then_some(())
+    })
+    .await;
     let second = second.join(&first, Role::Master).await;
     let third = {
         drop(third);
         Node::joined(&first, Role::Master).await
     };
     until(&third, "three voters", |s| voters(s) == 3).await;
-    assert_eq!([&first, &second, &third].map(|master| master.cluster.raft().unwrap().timing()), [Timing::WAN; 3]);
+    assert_eq!(
+        [&first, &second, &third].map(|master| master.cluster.raft().unwrap().timing()),
+        [Timing::WAN; 3]
+    );
     noop(&second).await;
     stop_all([worker, third, second, first]).await;
 }
@@ -56,15 +89,32 @@ async fn a_new_master_is_made_from_a_backup() {
     let lost = Node::founder().await;
     let worker = Node::joined(&lost, Role::Worker).await;
     let before = noop(&worker).await;
-    let pin = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"pinned").unwrap());
+    let pin = Cid::new_v1(
+        0x55,
+        crate::base::cid::Hash::Sha2_256.digest(b"pinned").unwrap(),
+    );
     lost.cluster.pin_add(vec![pin]).await.unwrap();
-    lost.cluster.set_setting("pins.repair_delay", "7").await.unwrap();
+    lost.cluster
+        .set_setting("pins.repair_delay", "7")
+        .await
+        .unwrap();
     let settings = lost.cluster.settings().await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
-    assert!(worker.cluster.backup(&backup).await.unwrap_err().to_string().contains("only a master"));
+    assert!(
+        worker
+            .cluster
+            .backup(&backup)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("only a master")
+    );
     lost.cluster.backup(&backup).await.unwrap();
-    assert_eq!(lost.cluster.backup(&backup).await.unwrap_err().kind(), Kind::Conflict);
+    assert_eq!(
+        lost.cluster.backup(&backup).await.unwrap_err().kind(),
+        Kind::Conflict
+    );
     drop(lost.stop().await);
 
     let dir = Arc::new(tempfile::tempdir().unwrap());
@@ -72,12 +122,24 @@ async fn a_new_master_is_made_from_a_backup() {
     let bytes = std::fs::read(&backup).unwrap();
     let cut = folder.path().join("cut");
     std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
-    for (bad, why) in [(&cut, "it is cut off"), (&dir.path().join("version"), "it is no backup")] {
+    for (bad, why) in [
+        (&cut, "it is cut off"),
+        (&dir.path().join("version"), "it is no backup"),
+    ] {
         let error = Cluster::restore(&new, bad).await.unwrap_err();
-        assert!(error.kind() == Kind::Corrupt && error.to_string().contains(why), "{error}");
+        assert!(
+            error.kind() == Kind::Corrupt && error.to_string().contains(why),
+            "{error}"
+        );
     }
-    assert_eq!(Cluster::restore(&new, &backup).await.unwrap().removed.len(), 1);
-    assert_eq!(Cluster::restore(&new, &backup).await.unwrap_err().kind(), Kind::Conflict);
+    assert_eq!(
+        Cluster::restore(&new, &backup).await.unwrap().removed.len(),
+        1
+    );
+    assert_eq!(
+        Cluster::restore(&new, &backup).await.unwrap_err().kind(),
+        Kind::Conflict
+    );
     new.close().await;
     drop(new);
     let master = Node::start_in(dir).await;
@@ -87,7 +149,12 @@ async fn a_new_master_is_made_from_a_backup() {
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
     assert_eq!(master.cluster.settings().await.unwrap(), settings);
     poll("the worker's copy is known", async || {
-        master.cluster.pin_status(pin).await.ok()?.filter(|status| status.complete() == 1)
+        master
+            .cluster
+            .pin_status(pin)
+            .await
+            .ok()?
+            .filter(|status| status.complete() == 1)
     })
     .await;
     stop_all([worker, master]).await;
@@ -114,7 +181,10 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
     let master = restored(&backup).await;
     // It may learn of its removal here already.
     let _ = worker.cluster.meet(master.addrs()).await;
-    poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
+    poll("it is no member", async || {
+        worker.cluster.membership().is_none().then_some(())
+    })
+    .await;
     let worker = worker.join(&master, Role::Worker).await;
     noop(&worker).await;
     stop_all([worker, master]).await;
@@ -125,18 +195,35 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
 async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_knows() {
     let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
     lost.cluster.init().await.unwrap();
-    let (worker, backup) = (Node::joined(&lost, Role::Worker).await, folder.path().join("backup"));
+    let (worker, backup) = (
+        Node::joined(&lost, Role::Worker).await,
+        folder.path().join("backup"),
+    );
     lost.cluster.backup(&backup).await.unwrap();
     let values = worker.cluster.watch_member_values();
     let upload = async |bytes: u64| {
-        let has = async || values.borrow().values.get("network.upload").filter(|(value, _)| *value == bytes).map(drop);
+        let has = async || {
+            values
+                .borrow()
+                .values
+                .get("network.upload")
+                .filter(|(value, _)| *value == bytes)
+                .map(drop)
+        };
         poll("the worker has the value", has).await;
     };
-    lost.cluster.set_setting("network.upload", "1000000").await.unwrap();
+    lost.cluster
+        .set_setting("network.upload", "1000000")
+        .await
+        .unwrap();
     upload(1_000_000).await;
     lost.stop().await;
     let master = restored(&backup).await;
-    master.cluster.set_setting("network.upload", "2000000").await.unwrap();
+    master
+        .cluster
+        .set_setting("network.upload", "2000000")
+        .await
+        .unwrap();
     worker.cluster.meet(master.addrs()).await.unwrap();
     upload(2_000_000).await;
     stop_all([worker, master]).await;
@@ -147,12 +234,20 @@ async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_kno
 async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one() {
     use super::replication::{cid, copied, holds};
     let lost = Node::founder().await;
-    lost.cluster.set_setting("pins.target_copies", "1").await.unwrap();
-    let (former, worker) = (Node::joined(&lost, Role::Worker).await, Node::joined(&lost, Role::Worker).await);
+    lost.cluster
+        .set_setting("pins.target_copies", "1")
+        .await
+        .unwrap();
+    let (former, worker) = (
+        Node::joined(&lost, Role::Worker).await,
+        Node::joined(&lost, Role::Worker).await,
+    );
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     lost.cluster.pin_add(pins.clone()).await.unwrap();
     poll("each has a part", async || {
-        let shared = pins.iter().all(|pin| holds(&former, pin) != holds(&worker, pin));
+        let shared = pins
+            .iter()
+            .all(|pin| holds(&former, pin) != holds(&worker, pin));
         (shared && pins.iter().any(|pin| holds(&former, pin))).then_some(())
     })
     .await;
@@ -160,8 +255,14 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
     let own = *pins.iter().find(|pin| holds(&worker, pin)).unwrap();
-    lost.cluster.drain(&former.net.local_peer().to_string(), true).await.unwrap();
-    poll("the copies have moved", async || former.data.copies.lock().unwrap().is_empty().then_some(())).await;
+    lost.cluster
+        .drain(&former.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
+    poll("the copies have moved", async || {
+        former.data.copies.lock().unwrap().is_empty().then_some(())
+    })
+    .await;
     former.stop().await;
     let follow = async |master: &Node| {
         worker.cluster.meet(master.addrs()).await.unwrap();
@@ -170,7 +271,10 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
             (master.cluster.inner.parts.metrics.calls("replicas") > 3).then_some(())
         })
         .await;
-        copied(master, &[own], "its copy is known", |status| status.complete() == 1).await;
+        copied(master, &[own], "its copy is known", |status| {
+            status.complete() == 1
+        })
+        .await;
     };
     // After a recovery the restored cluster has the epoch that the worker knows.
     let dir = lost.stop().await;
@@ -184,7 +288,10 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
 
     let master = restored(&backup).await;
     follow(&master).await;
-    assert_eq!(pins.iter().filter(|pin| holds(&worker, pin)).count(), pins.len());
+    assert_eq!(
+        pins.iter().filter(|pin| holds(&worker, pin)).count(),
+        pins.len()
+    );
     stop_all([worker, master]).await;
 }
 
@@ -195,16 +302,29 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
     first.cluster.init().await.unwrap();
     let task = noop(&first).await;
     let second = Node::joined(&first, Role::Master).await;
-    second.cluster.backup(&folder.path().join("new")).await.unwrap();
+    second
+        .cluster
+        .backup(&folder.path().join("new"))
+        .await
+        .unwrap();
     // It may lack the latest changes.
     first.stop().await;
-    let error = second.cluster.backup(&folder.path().join("alone")).await.unwrap_err();
-    assert!(matches!(error, ClusterError::NoLeader { .. }) && !folder.path().join("alone").exists(), "{error}");
+    let error = second
+        .cluster
+        .backup(&folder.path().join("alone"))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, ClusterError::NoLeader { .. }) && !folder.path().join("alone").exists(),
+        "{error}"
+    );
     second.stop().await;
 
     let dir = tempfile::tempdir().unwrap();
     let repo = open_repo(&dir).await;
-    Cluster::restore(&repo, &folder.path().join("new")).await.unwrap();
+    Cluster::restore(&repo, &folder.path().join("new"))
+        .await
+        .unwrap();
     repo.close().await;
     drop(repo);
     let restored = Node::start_in(dir.into()).await;
@@ -232,12 +352,21 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     until(&second, "it leads", |status| status.leader.is_some()).await;
 
     // Both restorations have the same epoch, so their members may have the same ids.
-    let (link, own) = (second.cluster.link().unwrap(), worker.cluster.link().unwrap().certificate());
-    let colliding = Certificate { node: link.node, ..own };
+    let (link, own) = (
+        second.cluster.link().unwrap(),
+        worker.cluster.link().unwrap().certificate(),
+    );
+    let colliding = Certificate {
+        node: link.node,
+        ..own
+    };
     assert!(admission::refuse_removed(&link, &colliding).await.is_err());
     drop(link);
     let _ = worker.cluster.meet(second.addrs()).await;
-    poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
+    poll("it is no member", async || {
+        worker.cluster.membership().is_none().then_some(())
+    })
+    .await;
     stop_all([worker, second]).await;
 }
 
@@ -263,7 +392,10 @@ async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_caller_has_gone() {
     let node = Node::start().await;
-    let (mut founding, state) = (Box::pin(node.cluster.init()), node.repo.dir().join("cluster.redb"));
+    let (mut founding, state) = (
+        Box::pin(node.cluster.init()),
+        node.repo.dir().join("cluster.redb"),
+    );
     let ended = std::future::poll_fn(|cx| match founding.as_mut().poll(cx) {
         std::task::Poll::Pending if state.exists() => std::task::Poll::Ready(None),
         polled => polled.map(Some),
@@ -279,18 +411,34 @@ async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
     let (master, other) = (Node::start().await, Node::start().await);
     master.cluster.init().await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
-    let mut calls = other.net.streams().accept(&[rpc::PROTOCOL], Class::Control, 4);
-    let masters = vec![model::MasterInfo { peer: other.net.local_peer(), addrs: other.addrs() }];
+    let mut calls = other
+        .net
+        .streams()
+        .accept(&[rpc::PROTOCOL], Class::Control, 4);
+    let masters = vec![model::MasterInfo {
+        peer: other.net.local_peer(),
+        addrs: other.addrs(),
+    }];
     other.tasks.spawn("names itself", async move {
         while let Some(mut call) = calls.recv().await {
-            let _: Option<rpc::Call> = frame::read(&mut call.stream, rpc::MAX_CALL_BYTES).await.unwrap();
-            let response = rpc::RpcResponse::Elsewhere { leader: None, masters: masters.clone() };
+            let _: Option<rpc::Call> = frame::read(&mut call.stream, rpc::MAX_CALL_BYTES)
+                .await
+                .unwrap();
+            let response = rpc::RpcResponse::Elsewhere {
+                leader: None,
+                masters: masters.clone(),
+            };
             frame::write(&mut call.stream, &response).await.unwrap();
-            futures::AsyncWriteExt::close(&mut call.stream).await.unwrap();
+            futures::AsyncWriteExt::close(&mut call.stream)
+                .await
+                .unwrap();
         }
     });
     let error = worker.cluster.meet(other.addrs()).await.unwrap_err();
     assert!(matches!(error, ClusterError::Protocol { .. }), "{error}");
-    assert_eq!(worker.cluster.link().unwrap().masters()[0].peer, master.net.local_peer());
+    assert_eq!(
+        worker.cluster.link().unwrap().masters()[0].peer,
+        master.net.local_peer()
+    );
     stop_all([worker, other, master]).await;
 }

@@ -7,10 +7,25 @@ use crate::cluster::model::SignedSpec;
 async fn at_quota() -> (Node, Node) {
     let master = Node::founder().await;
     master.data.gate.send_replace(false);
-    master.cluster.set_setting("tasks.per_author", "1").await.unwrap();
+    master
+        .cluster
+        .set_setting("tasks.per_author", "1")
+        .await
+        .unwrap();
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let submit = async || leecher.cluster.submit("noop", None, [].into(), Via::Direct, Duration::from_secs(1)).await;
-    poll("a refusal", async || submit().await.err().filter(|error| error.kind() == Kind::Busy)).await;
+    let submit = async || {
+        leecher
+            .cluster
+            .submit("noop", None, [].into(), Via::Direct, Duration::from_secs(1))
+            .await
+    };
+    poll("a refusal", async || {
+        submit()
+            .await
+            .err()
+            .filter(|error| error.kind() == Kind::Busy)
+    })
+    .await;
     (master, leecher)
 }
 
@@ -18,7 +33,10 @@ async fn at_quota() -> (Node, Node) {
 async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
     let (master, leecher) = at_quota().await;
     poll("the reason", async || {
-        let submitting = leecher.cluster.submit("noop", None, [].into(), Via::Gossip, Duration::from_secs(1));
+        let submitting =
+            leecher
+                .cluster
+                .submit("noop", None, [].into(), Via::Gossip, Duration::from_secs(1));
         let error = submitting.await.unwrap_err();
         assert!(matches!(error, ClusterError::Timeout { .. }), "{error}");
         error.to_string().contains("tasks.per_author").then_some(())
@@ -30,10 +48,25 @@ async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn explain_names_the_quota_that_has_refused_a_published_task() {
     let (master, leecher) = at_quota().await;
-    let signed = tasks::submit::sign(&leecher.cluster.link().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
+    let signed = tasks::submit::sign(
+        &leecher.cluster.link().unwrap(),
+        "noop",
+        None,
+        [].into(),
+        TIMEOUT,
+    )
+    .unwrap();
     poll("the reason", async || {
-        leecher.cluster.submit_signed(signed.clone(), Via::Gossip, Duration::from_secs(1)).await.unwrap_err();
-        let error = master.cluster.explain_task(signed.spec.id()).await.unwrap_err();
+        leecher
+            .cluster
+            .submit_signed(signed.clone(), Via::Gossip, Duration::from_secs(1))
+            .await
+            .unwrap_err();
+        let error = master
+            .cluster
+            .explain_task(signed.spec.id())
+            .await
+            .unwrap_err();
         error.to_string().contains("tasks.per_author").then_some(())
     })
     .await;
@@ -44,16 +77,36 @@ async fn explain_names_the_quota_that_has_refused_a_published_task() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() {
     let (master, leecher) = at_quota().await;
-    let signed = tasks::submit::sign(&leecher.cluster.link().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
-    let (task, calls) = (signed.spec.id(), || master.cluster.inner.parts.metrics.calls("submit"));
+    let signed = tasks::submit::sign(
+        &leecher.cluster.link().unwrap(),
+        "noop",
+        None,
+        [].into(),
+        TIMEOUT,
+    )
+    .unwrap();
+    let (task, calls) = (signed.spec.id(), || {
+        master.cluster.inner.parts.metrics.calls("submit")
+    });
     let before = calls();
     let cut = async {
-        poll("it was refused", async || (calls() > before + 1).then_some(())).await;
+        poll("it was refused", async || {
+            (calls() > before + 1).then_some(())
+        })
+        .await;
         master.net.peers().block(leecher.net.local_peer());
     };
-    let (sent, ()) = tokio::join!(leecher.cluster.submit_signed(signed, Via::Direct, Duration::from_secs(6)), cut);
+    let (sent, ()) = tokio::join!(
+        leecher
+            .cluster
+            .submit_signed(signed, Via::Direct, Duration::from_secs(6)),
+        cut
+    );
     let error = sent.unwrap_err();
-    assert!(error.kind() == Kind::Offline && error.to_string().contains(&format!("task status {task}")), "{error}");
+    assert!(
+        error.kind() == Kind::Offline && error.to_string().contains(&format!("task status {task}")),
+        "{error}"
+    );
     stop_all([leecher, master]).await;
 }
 
@@ -61,11 +114,18 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
     let first = Node::founder().await;
-    let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    let others = [
+        Node::joined(&first, Role::Master).await,
+        Node::joined(&first, Role::Master).await,
+    ];
     until(&first, "three voters", |status| voters(status) == 3).await;
     stop_all(others).await;
     let soon = Duration::from_secs(1);
-    let error = first.cluster.submit_and_wait(0, "noop", None, [].into(), soon, soon).await.unwrap_err();
+    let error = first
+        .cluster
+        .submit_and_wait(0, "noop", None, [].into(), soon, soon)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("task status"), "{error}");
     first.stop().await;
 }
@@ -77,21 +137,55 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
     let author = leecher.cluster.services().unwrap().submitter.clone();
     let sign = |life| tasks::submit::sign(&author.link, "noop", None, [].into(), life).unwrap();
     let topic = tasks_topic(&author.link.cluster);
-    let publish =
-        async |specs| author.link.net.gossip().publish(&topic, Payload::pack(specs, random::u64).remove(0)).await;
+    let publish = async |specs| {
+        author
+            .link
+            .net
+            .gossip()
+            .publish(&topic, Payload::pack(specs, random::u64).remove(0))
+            .await
+    };
     let refusal = async |signed: SignedSpec| {
-        let refused = async || publish(vec![signed.clone()]).await.ok().and(author.receipts.refusal(&signed.spec.id()));
+        let refused = async || {
+            publish(vec![signed.clone()])
+                .await
+                .ok()
+                .and(author.receipts.refusal(&signed.spec.id()))
+        };
         poll("the refusal", refused).await.kind
     };
     assert_eq!(refusal(sign(TIMEOUT)).await, Kind::Busy);
-    assert_eq!(refusal(SignedSpec { signature: Vec::new(), ..sign(TIMEOUT) }).await, Kind::Denied);
+    assert_eq!(
+        refusal(SignedSpec {
+            signature: Vec::new(),
+            ..sign(TIMEOUT)
+        })
+        .await,
+        Kind::Denied
+    );
 
     let (many, began) = ([(); 64].map(|()| sign(TIMEOUT)), time::now());
     publish(many.to_vec()).await.unwrap();
-    let late = TaskSpec { not_after_ms: author.link.log_ms() - 60_000, ..sign(TIMEOUT).spec };
-    assert_eq!(refusal(late.sign(author.link.certificate(), author.link.repo.keypair()).unwrap()).await, Kind::Timeout);
-    let refused = many.iter().filter_map(|signed| author.receipts.refusal(&signed.spec.id())).count() as u128;
-    assert!(refused <= 41 + began.elapsed().as_millis() / 100, "{refused}");
+    let late = TaskSpec {
+        not_after_ms: author.link.log_ms() - 60_000,
+        ..sign(TIMEOUT).spec
+    };
+    assert_eq!(
+        refusal(
+            late.sign(author.link.certificate(), author.link.repo.keypair())
+                .unwrap()
+        )
+        .await,
+        Kind::Timeout
+    );
+    let refused = many
+        .iter()
+        .filter_map(|signed| author.receipts.refusal(&signed.spec.id()))
+        .count() as u128;
+    assert!(
+        refused <= 41 + began.elapsed().as_millis() / 100,
+        "{refused}"
+    );
     drop(author);
     stop_all([leecher, master]).await;
 }

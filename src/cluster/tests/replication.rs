@@ -11,21 +11,43 @@ pub(super) fn cid(n: u8) -> Cid {
 }
 
 /// Waits until `wanted` accepts the status of every pin.
-pub(super) async fn copied(node: &Node, pins: &[Cid], what: &str, wanted: impl Fn(&PinStatus) -> bool) {
+pub(super) async fn copied(
+    node: &Node,
+    pins: &[Cid],
+    what: &str,
+    wanted: impl Fn(&PinStatus) -> bool,
+) {
     for pin in pins {
-        poll(what, async || node.cluster.pin_status(*pin).await.ok().flatten().filter(|status| wanted(status))).await;
+        poll(what, async || {
+            node.cluster
+                .pin_status(*pin)
+                .await
+                .ok()
+                .flatten()
+                .filter(|status| wanted(status))
+        })
+        .await;
     }
 }
 
 /// Founds a cluster whose master is drained, and so does not fill in for workers.
 pub(super) async fn drained_founder() -> Node {
     let master = Node::founder().await;
-    master.cluster.drain(&master.net.local_peer().to_string(), true).await.unwrap();
+    master
+        .cluster
+        .drain(&master.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
     master
 }
 
 pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
-    node.data.copies.lock().unwrap().values().any(|cid| cid == pin)
+    node.data
+        .copies
+        .lock()
+        .unwrap()
+        .values()
+        .any(|cid| cid == pin)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,18 +57,31 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
     let pins: Vec<Cid> = (0..40).map(cid).collect();
     master.cluster.pin_add(pins.clone()).await.unwrap();
     // Without a worker the master holds them.
-    copied(&master, &pins, "a copy at the master", |status| status.complete() == 1).await;
+    copied(&master, &pins, "a copy at the master", |status| {
+        status.complete() == 1
+    })
+    .await;
     let mut workers = Vec::new();
     for _ in 0..3 {
-        workers.push(Node::with_kinds(&["echo"]).await.join(&master, Role::Worker).await);
+        workers.push(
+            Node::with_kinds(&["echo"])
+                .await
+                .join(&master, Role::Worker)
+                .await,
+        );
     }
     let two = |status: &PinStatus| status.complete() == 2 && status.replicas.len() == 2;
     copied(&master, &pins, "two copies", two).await;
-    poll("the master's copies are gone", async || master.data.copies.lock().unwrap().is_empty().then_some(())).await;
+    poll("the master's copies are gone", async || {
+        master.data.copies.lock().unwrap().is_empty().then_some(())
+    })
+    .await;
     // The first two had everything before the third came.
     poll("all hold a part, and two each pin", async || {
         let of = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
-        let spread = workers.iter().all(|worker| !worker.data.copies.lock().unwrap().is_empty());
+        let spread = workers
+            .iter()
+            .all(|worker| !worker.data.copies.lock().unwrap().is_empty());
         (spread && pins.iter().all(|pin| of(pin) == 2)).then_some(())
     })
     .await;
@@ -54,30 +89,81 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
     let listed = master.cluster.pins(None).await.unwrap();
     assert!(listed.next.is_none() && listed.pins.len() == pins.len());
     let leecher = Node::joined(&master, Role::Leecher).await;
-    assert_eq!(leecher.cluster.pin_add(pins.clone()).await.unwrap_err().kind(), Kind::Denied);
+    assert_eq!(
+        leecher
+            .cluster
+            .pin_add(pins.clone())
+            .await
+            .unwrap_err()
+            .kind(),
+        Kind::Denied
+    );
     assert!(leecher.cluster.pin_status(cid(99)).await.unwrap().is_none());
 
     // A result outlives the worker that made it, if the cluster is told so.
-    master.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
-    let task = master.cluster.submit("echo", Some(cid(77)), BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
+    master
+        .cluster
+        .set_setting("tasks.copy_results", "1")
+        .await
+        .unwrap();
+    let task = master
+        .cluster
+        .submit("echo", Some(cid(77)), BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
     master.cluster.wait_outcome(task.id, TIMEOUT).await.unwrap();
     poll("two copies of the result", async || {
-        (workers.iter().filter(|worker| holds(worker, &cid(77))).count() == 2).then_some(())
+        (workers
+            .iter()
+            .filter(|worker| holds(worker, &cid(77)))
+            .count()
+            == 2)
+            .then_some(())
     })
     .await;
-    master.cluster.set_setting("tasks.copy_results", "0").await.unwrap();
-    poll("the result is dropped", async || workers.iter().all(|worker| !holds(worker, &cid(77))).then_some(())).await;
+    master
+        .cluster
+        .set_setting("tasks.copy_results", "0")
+        .await
+        .unwrap();
+    poll("the result is dropped", async || {
+        workers
+            .iter()
+            .all(|worker| !holds(worker, &cid(77)))
+            .then_some(())
+    })
+    .await;
 
     // A drained worker keeps its copies until others have them.
     let gone = workers.pop().unwrap();
-    master.cluster.drain(&gone.net.local_peer().to_string(), true).await.unwrap();
-    let elsewhere = |status: &PinStatus| two(status) && status.replicas.iter().all(|r| r.peer != gone.net.local_peer());
+    master
+        .cluster
+        .drain(&gone.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
+    let elsewhere = |status: &PinStatus| {
+        two(status)
+            && status
+                .replicas
+                .iter()
+                .all(|r| r.peer != gone.net.local_peer())
+    };
     copied(&leecher, &pins, "two copies elsewhere", elsewhere).await;
-    poll("it has dropped them", async || gone.data.copies.lock().unwrap().is_empty().then_some(())).await;
+    poll("it has dropped them", async || {
+        gone.data.copies.lock().unwrap().is_empty().then_some(())
+    })
+    .await;
 
-    master.cluster.pin_remove(pins[..20].to_vec()).await.unwrap();
+    master
+        .cluster
+        .pin_remove(pins[..20].to_vec())
+        .await
+        .unwrap();
     poll("the copies of removed pins are dropped", async || {
-        workers.iter().all(|worker| !holds(worker, &pins[3]) && holds(worker, &pins[30])).then_some(())
+        workers
+            .iter()
+            .all(|worker| !holds(worker, &pins[3]) && holds(worker, &pins[30]))
+            .then_some(())
     })
     .await;
     stop_all(workers.into_iter().chain([gone, leecher, master])).await;
@@ -87,34 +173,67 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
     let master = drained_founder().await;
-    let error = master.cluster.set_setting("pins.target_copies", "9").await.unwrap_err();
+    let error = master
+        .cluster
+        .set_setting("pins.target_copies", "9")
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("ascending order"), "{error}");
-    assert!(master.cluster.set_setting("placement.00", "1").await.unwrap_err().to_string().contains("pins.min_copies"));
-    master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
+    assert!(
+        master
+            .cluster
+            .set_setting("placement.00", "1")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("pins.min_copies")
+    );
+    master
+        .cluster
+        .set_setting("pins.repair_delay", "0")
+        .await
+        .unwrap();
     let settings = master.cluster.settings().await.unwrap();
-    assert!(settings.iter().any(|s| s.name == "pins.repair_delay" && s.value == 0 && s.revision.is_some()));
+    assert!(
+        settings
+            .iter()
+            .any(|s| s.name == "pins.repair_delay" && s.value == 0 && s.revision.is_some())
+    );
 
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    workers.iter().for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
+    workers
+        .iter()
+        .for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
     let pin = cid(1);
     workers[0].cluster.pin_add(vec![pin]).await.unwrap();
     let failed = |status: &PinStatus| {
-        let reason = |r: &ReplicaStatus| r.state == "failed" && r.reason.as_deref() == Some("no provider");
+        let reason =
+            |r: &ReplicaStatus| r.state == "failed" && r.reason.as_deref() == Some("no provider");
         status.replicas.len() == 2 && status.replicas.iter().all(reason)
     };
     copied(&master, &[pin], "both failed", failed).await;
-    workers.iter().for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
+    workers
+        .iter()
+        .for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
     workers[1].cluster.retry_pins().await.unwrap();
-    copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
+    copied(&master, &[pin], "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
 
-    let at = workers.iter().position(|worker| holds(worker, &pin)).unwrap();
+    let at = workers
+        .iter()
+        .position(|worker| holds(worker, &pin))
+        .unwrap();
     let lost = workers.remove(at);
     let peer = lost.net.local_peer();
     lost.stop().await;
-    let replaced = |status: &PinStatus| status.complete() == 2 && status.replicas.iter().all(|r| r.peer != peer);
+    let replaced = |status: &PinStatus| {
+        status.complete() == 2 && status.replicas.iter().all(|r| r.peer != peer)
+    };
     copied(&master, &[pin], "a new copy", replaced).await;
     stop_all(workers.into_iter().chain([master])).await;
 }
@@ -123,18 +242,44 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
     let master = drained_founder().await;
-    master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
-    let (stays, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
+    master
+        .cluster
+        .set_setting("pins.repair_delay", "0")
+        .await
+        .unwrap();
+    let (stays, lost) = (
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    );
     let (pin, peer) = (cid(1), lost.net.local_peer());
     master.cluster.pin_add(vec![pin]).await.unwrap();
-    copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
+    copied(&master, &[pin], "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
     lost.stop().await;
-    poll("it is lost", async || has_alert(&master, "member-lost").await.then_some(())).await;
+    poll("it is lost", async || {
+        has_alert(&master, "member-lost").await.then_some(())
+    })
+    .await;
     // A new pool gets its holders when the leader looks at all groups.
-    master.cluster.pin_add_to(Pool::new(None, 1, None).unwrap(), vec![cid(2)]).await.unwrap();
-    copied(&master, &[cid(2)], "a copy of a later pin", |status| status.complete() == 1).await;
+    master
+        .cluster
+        .pin_add_to(Pool::new(None, 1, None).unwrap(), vec![cid(2)])
+        .await
+        .unwrap();
+    copied(&master, &[cid(2)], "a copy of a later pin", |status| {
+        status.complete() == 1
+    })
+    .await;
     let status = master.cluster.pin_status(pin).await.unwrap().unwrap();
-    assert!(status.replicas.iter().any(|copy| copy.peer == peer && copy.state == "away"), "{status:?}");
+    assert!(
+        status
+            .replicas
+            .iter()
+            .any(|copy| copy.peer == peer && copy.state == "away"),
+        "{status:?}"
+    );
 
     let new = Node::joined(&master, Role::Worker).await;
     let replaced = |status: &PinStatus| status.complete() == 2 && status.replicas.len() == 2;
@@ -147,10 +292,22 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    poll("the worker has a copy", async || holds(&worker, &cid(1)).then_some(())).await;
+    poll("the worker has a copy", async || {
+        holds(&worker, &cid(1)).then_some(())
+    })
+    .await;
     *worker.data.incomplete.lock().unwrap() = worker.data.copies.lock().unwrap().clone();
     master.cluster.retry_pins().await.unwrap();
-    poll("it is copied again", async || worker.data.incomplete.lock().unwrap().is_empty().then_some(())).await;
+    poll("it is copied again", async || {
+        worker
+            .data
+            .incomplete
+            .lock()
+            .unwrap()
+            .is_empty()
+            .then_some(())
+    })
+    .await;
     stop_all([worker, master]).await;
 }
 
@@ -159,17 +316,45 @@ async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
     let master = Node::founder().await;
     master.cluster.retry_pins().await.unwrap();
     let (link, wait) = (master.cluster.link().unwrap(), Duration::from_secs(20));
-    let groups = master.services().pins.progress.groups.borrow().of(link.node.unwrap()).groups;
-    let report = Box::new(ReplicaReport { groups, ..ReplicaReport::default() });
-    let answer =
-        link.call_leader(rpc::RpcRequest::Replicas { report, wait_ms: wait.as_millis() as u32 }, wait / 2).await;
-    assert!(matches!(answer, Ok(rpc::RpcResponse::Replicas(HeldGroups { retries: 1, .. }))), "{answer:?}");
+    let groups = master
+        .services()
+        .pins
+        .progress
+        .groups
+        .borrow()
+        .of(link.node.unwrap())
+        .groups;
+    let report = Box::new(ReplicaReport {
+        groups,
+        ..ReplicaReport::default()
+    });
+    let answer = link
+        .call_leader(
+            rpc::RpcRequest::Replicas {
+                report,
+                wait_ms: wait.as_millis() as u32,
+            },
+            wait / 2,
+        )
+        .await;
+    assert!(
+        matches!(
+            answer,
+            Ok(rpc::RpcResponse::Replicas(HeldGroups { retries: 1, .. }))
+        ),
+        "{answer:?}"
+    );
     drop(link);
     master.stop().await;
 }
 
 async fn has_alert(node: &Node, name: &str) -> bool {
-    node.cluster.alerts().await.unwrap().iter().any(|alert| alert.name == name)
+    node.cluster
+        .alerts()
+        .await
+        .unwrap()
+        .iter()
+        .any(|alert| alert.name == name)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -185,16 +370,30 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 
     let refusals = [
         master.cluster.remove(&name, false).await.unwrap_err(),
-        master.cluster.set_role(&name, Role::Leecher).await.unwrap_err(),
+        master
+            .cluster
+            .set_role(&name, Role::Leecher)
+            .await
+            .unwrap_err(),
         first.cluster.leave(false).await.unwrap_err(),
     ];
     for error in refusals {
-        assert!(error.to_string().contains(&format!("the only copy of {pin}")), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains(&format!("the only copy of {pin}")),
+            "{error}"
+        );
     }
 
     // As a master it has a new number.
     master.cluster.set_role(&name, Role::Master).await.unwrap();
-    let calls = || [&master, &first].iter().map(|node| node.cluster.inner.parts.metrics.calls("replicas")).sum::<u64>();
+    let calls = || {
+        [&master, &first]
+            .iter()
+            .map(|node| node.cluster.inner.parts.metrics.calls("replicas"))
+            .sum::<u64>()
+    };
     let before = calls();
     poll("both have followed the leader for a while", async || {
         master.cluster.retry_pins().await.unwrap();
@@ -202,10 +401,25 @@ async fn the_only_copy_stays_until_another_member_has_one() {
     })
     .await;
     assert!(holds(&first, &pin));
-    assert!(master.cluster.remove(&name, false).await.unwrap_err().to_string().contains("the only copy"));
+    assert!(
+        master
+            .cluster
+            .remove(&name, false)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("the only copy")
+    );
     master.cluster.drain(&name, true).await.unwrap();
-    poll("its copy keeps the drain open", async || has_alert(&master, "draining").await.then_some(())).await;
-    master.cluster.set_setting("pins.target_copies", "1").await.unwrap();
+    poll("its copy keeps the drain open", async || {
+        has_alert(&master, "draining").await.then_some(())
+    })
+    .await;
+    master
+        .cluster
+        .set_setting("pins.target_copies", "1")
+        .await
+        .unwrap();
     second.data.broken.store(false, Ordering::SeqCst);
     poll("the copy has moved", async || {
         master.cluster.retry_pins().await.unwrap();
@@ -215,9 +429,14 @@ async fn the_only_copy_stays_until_another_member_has_one() {
     assert!(holds(&second, &pin));
 
     // The last worker cannot pass its copies on.
-    master.cluster.drain(&second.net.local_peer().to_string(), true).await.unwrap();
+    master
+        .cluster
+        .drain(&second.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
     poll("the alerts", async || {
-        (has_alert(&master, "draining").await && has_alert(&master, "few-holders").await).then_some(())
+        (has_alert(&master, "draining").await && has_alert(&master, "few-holders").await)
+            .then_some(())
     })
     .await;
     second.cluster.leave(true).await.unwrap();
@@ -228,11 +447,19 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
     let master = Node::founder().await;
-    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
+    let workers = [
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    ];
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
+    copied(&master, &[cid(1)], "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
     master.data.broken.store(true, Ordering::SeqCst);
-    let [first, second] = workers.each_ref().map(|worker| worker.net.local_peer().to_string());
+    let [first, second] = workers
+        .each_ref()
+        .map(|worker| worker.net.local_peer().to_string());
     master.cluster.remove(&first, false).await.unwrap();
     let error = master.cluster.remove(&second, false).await.unwrap_err();
     assert!(error.to_string().contains("the only copy"), "{error}");
@@ -244,13 +471,37 @@ async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
 async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
     let master = Node::founder().await;
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "a copy", |status| status.complete() == 1).await;
+    copied(&master, &[cid(1)], "a copy", |status| {
+        status.complete() == 1
+    })
+    .await;
     let (link, peer) = (master.cluster.link().unwrap(), PeerId::random());
-    let member = model::MemberInfo { peer, storage_id: [1; 16], role: Role::Worker, addrs: Vec::new() };
-    let admitted = link.propose_one(state::Command::Admit { member, token_id: [0; 16] }, TIMEOUT).await;
-    let Ok(state::Reply::Admitted { node, .. }) = admitted else { panic!("{admitted:?}") };
-    let check = || crate::cluster::pins::server::check_copies_elsewhere(&master.services().pins, node);
-    poll("it is refused", async || check().err().filter(|error| error.to_string().contains("has not reported"))).await;
+    let member = model::MemberInfo {
+        peer,
+        storage_id: [1; 16],
+        role: Role::Worker,
+        addrs: Vec::new(),
+    };
+    let admitted = link
+        .propose_one(
+            state::Command::Admit {
+                member,
+                token_id: [0; 16],
+            },
+            TIMEOUT,
+        )
+        .await;
+    let Ok(state::Reply::Admitted { node, .. }) = admitted else {
+        panic!("{admitted:?}")
+    };
+    let check =
+        || crate::cluster::pins::server::check_copies_elsewhere(&master.services().pins, node);
+    poll("it is refused", async || {
+        check()
+            .err()
+            .filter(|error| error.to_string().contains("has not reported"))
+    })
+    .await;
     drop(link);
     master.stop().await;
 }
@@ -258,18 +509,37 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
     let (master, pin) = (drained_founder().await, cid(1));
-    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
-    master.cluster.pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin]).await.unwrap();
-    copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
-    master.cluster.set_role(&workers[0].net.local_peer().to_string(), Role::Master).await.unwrap();
+    let workers = [
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    ];
+    master
+        .cluster
+        .pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin])
+        .await
+        .unwrap();
+    copied(&master, &[pin], "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
+    master
+        .cluster
+        .set_role(&workers[0].net.local_peer().to_string(), Role::Master)
+        .await
+        .unwrap();
     workers[0].data.broken.store(true, Ordering::SeqCst);
-    master.cluster.pin_add_to(Pool::new(Some(2), 2, None).unwrap(), vec![pin]).await.unwrap();
+    master
+        .cluster
+        .pin_add_to(Pool::new(Some(2), 2, None).unwrap(), vec![pin])
+        .await
+        .unwrap();
     copied(&master, &[pin], "a new copy", |status| {
         status.target == 2 && status.complete() == 1 && status.replicas.len() == 2
     })
     .await;
     let link = master.cluster.link().unwrap();
-    let ending = crate::cluster::pins::superseded::end_of_move(&master.services().pins, &pin).unwrap();
+    let ending =
+        crate::cluster::pins::superseded::end_of_move(&master.services().pins, &pin).unwrap();
     assert_eq!(ending, Some(Vec::new()));
     assert!(workers.iter().all(|worker| holds(worker, &pin)));
     drop(link);
@@ -279,13 +549,26 @@ async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_holders_that_leave_at_once_one_stays() {
     let master = Node::founder().await;
-    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
+    let workers = [
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    ];
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
+    copied(&master, &[cid(1)], "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
     master.data.broken.store(true, Ordering::SeqCst);
-    let left = futures::future::join_all(workers.iter().map(|worker| worker.cluster.leave(false))).await;
-    let refusals: Vec<String> = left.into_iter().filter_map(|left| Some(left.err()?.to_string())).collect();
-    assert!(matches!(&refusals[..], [refusal] if refusal.contains("the only copy")), "{refusals:?}");
+    let left =
+        futures::future::join_all(workers.iter().map(|worker| worker.cluster.leave(false))).await;
+    let refusals: Vec<String> = left
+        .into_iter()
+        .filter_map(|left| Some(left.err()?.to_string()))
+        .collect();
+    assert!(
+        matches!(&refusals[..], [refusal] if refusal.contains("the only copy")),
+        "{refusals:?}"
+    );
     stop_all(workers.into_iter().chain([master])).await;
 }
 
@@ -297,12 +580,23 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    until(&master, "workers", |status| status.members[1..].iter().all(|member| member.state == "alive")).await;
+    until(&master, "workers", |status| {
+        status.members[1..]
+            .iter()
+            .all(|member| member.state == "alive")
+    })
+    .await;
     workers[0].data.broken.store(true, Ordering::SeqCst);
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     master.cluster.pin_add(pins.clone()).await.unwrap();
-    copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
-    assert!(pins.iter().all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin)));
+    copied(&master, &pins, "two copies", |status| {
+        status.complete() == 2
+    })
+    .await;
+    assert!(
+        pins.iter()
+            .all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin))
+    );
     stop_all(workers.into_iter().chain([master])).await;
 }
 
@@ -314,54 +608,120 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    until(&master, "workers", |status| status.members[1..].iter().all(|member| member.state == "alive")).await;
-    let [one, two, three] = [0, 10, 20].map(|first| (first..first + 10).map(cid).collect::<Vec<_>>());
+    until(&master, "workers", |status| {
+        status.members[1..]
+            .iter()
+            .all(|member| member.state == "alive")
+    })
+    .await;
+    let [one, two, three] =
+        [0, 10, 20].map(|first| (first..first + 10).map(cid).collect::<Vec<_>>());
     let pool = |target| Pool::new(None, target, None).unwrap();
-    master.cluster.pin_add_to(pool(1), one.clone()).await.unwrap();
+    master
+        .cluster
+        .pin_add_to(pool(1), one.clone())
+        .await
+        .unwrap();
     master.cluster.pin_add(two.clone()).await.unwrap();
-    workers[0].cluster.pin_add_to(pool(3), three.clone()).await.unwrap();
+    workers[0]
+        .cluster
+        .pin_add_to(pool(3), three.clone())
+        .await
+        .unwrap();
     let holders = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
     let have = async |pins: &[Cid], copies: usize| {
-        copied(&master, pins, "the target", |status| [status.complete(), status.target as usize] == [copies; 2]).await;
-        poll("no other copies", async || pins.iter().all(|pin| holders(pin) == copies).then_some(())).await;
+        copied(&master, pins, "the target", |status| {
+            [status.complete(), status.target as usize] == [copies; 2]
+        })
+        .await;
+        poll("no other copies", async || {
+            pins.iter().all(|pin| holders(pin) == copies).then_some(())
+        })
+        .await;
     };
     for (pins, copies) in [(&one, 1), (&two, 2), (&three, 3)] {
         have(pins, copies).await;
     }
 
     // While the new copies fail, the old ones stay.
-    workers.iter().for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
-    master.cluster.pin_add_to(pool(3), one.clone()).await.unwrap();
+    workers
+        .iter()
+        .for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
+    master
+        .cluster
+        .pin_add_to(pool(3), one.clone())
+        .await
+        .unwrap();
     master.cluster.pin_add(three.clone()).await.unwrap();
-    let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count();
+    let failed = |status: &PinStatus| {
+        status
+            .replicas
+            .iter()
+            .filter(|copy| copy.state == "failed")
+            .count()
+    };
     for pins in [&one, &three] {
-        copied(&master, pins, "all have failed", |status| failed(status) == status.target as usize).await;
+        copied(&master, pins, "all have failed", |status| {
+            failed(status) == status.target as usize
+        })
+        .await;
     }
     assert!(one.iter().all(|pin| holders(pin) == 1) && three.iter().all(|pin| holders(pin) == 3));
-    assert_eq!(master.cluster.pins(None).await.unwrap().pins.len(), 30, "each CID is listed once");
+    assert_eq!(
+        master.cluster.pins(None).await.unwrap().pins.len(),
+        30,
+        "each CID is listed once"
+    );
     let moving = master.cluster.pin_status(three[0]).await.unwrap().unwrap();
-    assert_eq!((moving.replicas.len(), moving.complete()), (3, 1), "the copy that will go is listed: {moving:?}");
-    workers.iter().for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
+    assert_eq!(
+        (moving.replicas.len(), moving.complete()),
+        (3, 1),
+        "the copy that will go is listed: {moving:?}"
+    );
+    workers
+        .iter()
+        .for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
     master.cluster.retry_pins().await.unwrap();
     have(&one, 3).await;
     have(&three, 2).await;
 
     // Pools are few, and one without pins is forgotten.
     let progress = master.services().pins.progress.clone();
-    let pools =
-        async |count| poll("pools", async || (progress.groups.borrow().pools().len() == count).then_some(())).await;
+    let pools = async |count| {
+        poll("pools", async || {
+            (progress.groups.borrow().pools().len() == count).then_some(())
+        })
+        .await
+    };
     pools(1).await;
     for target in 4..3 + MAX_POOLS as u8 {
-        master.cluster.pin_add_to(pool(target), vec![cid(100 + target)]).await.unwrap();
+        master
+            .cluster
+            .pin_add_to(pool(target), vec![cid(100 + target)])
+            .await
+            .unwrap();
     }
     pools(MAX_POOLS).await;
-    let error = master.cluster.pin_add_to(pool(1), vec![cid(99)]).await.unwrap_err();
+    let error = master
+        .cluster
+        .pin_add_to(pool(1), vec![cid(99)])
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("1/3/4, 1/4/5"), "{error}");
-    workers[1].cluster.pin_remove((0..120).map(cid).collect()).await.unwrap();
+    workers[1]
+        .cluster
+        .pin_remove((0..120).map(cid).collect())
+        .await
+        .unwrap();
     assert!(master.cluster.pins(None).await.unwrap().pins.is_empty());
     pools(0).await;
-    poll("no copy", async || workers.iter().all(|worker| worker.data.copies.lock().unwrap().is_empty()).then_some(()))
-        .await;
+    poll("no copy", async || {
+        workers
+            .iter()
+            .all(|worker| worker.data.copies.lock().unwrap().is_empty())
+            .then_some(())
+    })
+    .await;
     stop_all(workers.into_iter().chain([master])).await;
 }
 
@@ -370,11 +730,19 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
     let master = drained_founder().await;
     let (worker, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
     master.cluster.pin_add(vec![pin]).await.unwrap();
-    copied(&master, &[pin], "one copy", |status| status.complete() == 1 && holds(&worker, &pin)).await;
+    copied(&master, &[pin], "one copy", |status| {
+        status.complete() == 1 && holds(&worker, &pin)
+    })
+    .await;
     let calls = || master.cluster.inner.parts.metrics.calls("replicas");
     let before = calls();
     // As between a master's start and its first reading of the state.
-    master.services().pins.progress.groups.send_replace(Default::default());
+    master
+        .services()
+        .pins
+        .progress
+        .groups
+        .send_replace(Default::default());
     poll("the worker has asked twice", async || {
         master.cluster.retry_pins().await.unwrap();
         (calls() > before + 1).then_some(())
@@ -390,10 +758,20 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable(0)]);
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
-    copied(&master, &pins, "it has failed", |status| fails_at(status, &drained)).await;
+    copied(&master, &pins, "it has failed", |status| {
+        fails_at(status, &drained)
+    })
+    .await;
     let other = Node::joined(&master, Role::Worker).await;
-    master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
-    copied(&master, &pins, "only the other tries", |status| fails_at(status, &other)).await;
+    master
+        .cluster
+        .drain(&drained.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
+    copied(&master, &pins, "only the other tries", |status| {
+        fails_at(status, &other)
+    })
+    .await;
     stop_all([drained, other, master]).await;
 }
 
@@ -401,23 +779,47 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder() {
     let master = drained_founder().await;
-    master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
-    let (drained, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
+    master
+        .cluster
+        .set_setting("pins.repair_delay", "0")
+        .await
+        .unwrap();
+    let (drained, lost) = (
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Worker).await,
+    );
     drained.data.broken.store(true, Ordering::SeqCst);
     let (pins, lost_peer) = ([cid(1)], lost.net.local_peer());
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
-    copied(&master, &pins, "one copy", |status| status.complete() == 1 && status.replicas.len() == 2).await;
+    copied(&master, &pins, "one copy", |status| {
+        status.complete() == 1 && status.replicas.len() == 2
+    })
+    .await;
     lost.stop().await;
-    poll("it is lost", async || has_alert(&master, "member-lost").await.then_some(())).await;
+    poll("it is lost", async || {
+        has_alert(&master, "member-lost").await.then_some(())
+    })
+    .await;
     let failing = async || {
         let node = Node::start().await;
         node.data.broken.store(true, Ordering::SeqCst);
         node.join(&master, Role::Worker).await
     };
     let (one, two) = (failing().await, failing().await);
-    master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
+    master
+        .cluster
+        .drain(&drained.net.local_peer().to_string(), true)
+        .await
+        .unwrap();
     let expected = BTreeSet::from([lost_peer, one.net.local_peer(), two.net.local_peer()]);
-    let moved = |status: &PinStatus| status.replicas.iter().map(|copy| copy.peer).collect::<BTreeSet<_>>() == expected;
+    let moved = |status: &PinStatus| {
+        status
+            .replicas
+            .iter()
+            .map(|copy| copy.peer)
+            .collect::<BTreeSet<_>>()
+            == expected
+    };
     copied(&master, &pins, "the drained one has gone", moved).await;
     stop_all([drained, one, two, master]).await;
 }
@@ -428,9 +830,16 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     let leader = Node::start().await;
     // Long timers prevent another election on a busy machine.
     leader.cluster.init_with(Timing::WAN).await.unwrap();
-    leader.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
+    leader
+        .cluster
+        .set_setting("tasks.copy_results", "1")
+        .await
+        .unwrap();
     leader.data.broken.store(true, Ordering::SeqCst);
-    let maker = Node::with_kinds(&["echo"]).await.join(&leader, Role::Worker).await;
+    let maker = Node::with_kinds(&["echo"])
+        .await
+        .join(&leader, Role::Worker)
+        .await;
     // With copies of its own it could be named for all pins.
     maker.data.broken.store(true, Ordering::SeqCst);
     let copier = Node::joined(&leader, Role::Worker).await;
@@ -441,8 +850,15 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
         origin.cluster.pin_add(vec![cid(n)]).await.unwrap();
         expected.insert(cid(n), origin.net.local_peer());
     }
-    leader.cluster.submit("echo", Some(cid(0)), BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
-    poll("all are copied", async || expected.keys().all(|cid| holds(&copier, cid)).then_some(())).await;
+    leader
+        .cluster
+        .submit("echo", Some(cid(0)), BTreeMap::new(), Via::Gossip, TIMEOUT)
+        .await
+        .unwrap();
+    poll("all are copied", async || {
+        expected.keys().all(|cid| holds(&copier, cid)).then_some(())
+    })
+    .await;
     assert_eq!(*copier.data.hints.lock().unwrap(), expected);
     stop_all([copier, maker, follower, leader]).await;
 }
@@ -454,7 +870,9 @@ async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_
     let holder = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![pin]).await.unwrap();
     let peer = holder.net.local_peer();
-    let only_there = |status: &PinStatus| status.complete() == 1 && status.replicas.iter().all(|r| r.peer == peer);
+    let only_there = |status: &PinStatus| {
+        status.complete() == 1 && status.replicas.iter().all(|r| r.peer == peer)
+    };
     copied(&master, &[pin], "the worker's copy", only_there).await;
     let copier = Node::joined(&master, Role::Worker).await;
     poll("a second copy", async || holds(&copier, &pin).then_some(())).await;

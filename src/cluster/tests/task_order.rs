@@ -7,7 +7,14 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
     let mut out = Vec::new();
     for _ in 0..count {
         let cluster = &node.cluster;
-        let sent = cluster.submit_with_priority(priority, "noop", None, BTreeMap::new(), Via::Direct, TIMEOUT);
+        let sent = cluster.submit_with_priority(
+            priority,
+            "noop",
+            None,
+            BTreeMap::new(),
+            Via::Direct,
+            TIMEOUT,
+        );
         out.push(sent.await.unwrap().id);
     }
     out
@@ -16,8 +23,14 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn authors_take_turns_and_priority_brings_tasks_forward() {
     let master = Node::founder().await;
-    let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
-    until(&master, "the worker is there", |status| status.members.iter().any(|m| m.role == Role::Worker)).await;
+    let (worker, leecher) = (
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Leecher).await,
+    );
+    until(&master, "the worker is there", |status| {
+        status.members.iter().any(|m| m.role == Role::Worker)
+    })
+    .await;
     // The worker has eight slots and ends none.
     worker.data.gate.send_replace(false);
     let many = submit(&master, 0, 60).await;
@@ -34,26 +47,55 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
     // Behind the eight that ran already come at most those that are assigned while these end, then they take turns.
     let last = few.iter().map(place).max().unwrap();
     assert!(last < 40, "the leecher's last task was number {last} of 65");
-    assert!(place(&urgent[0]) < 40, "the urgent task was number {} of 65", place(&urgent[0]));
+    assert!(
+        place(&urgent[0]) < 40,
+        "the urgent task was number {} of 65",
+        place(&urgent[0])
+    );
     stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     let master = Node::founder().await;
-    let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
-    until(&master, "the worker is there", |status| status.members.iter().any(|m| m.role == Role::Worker)).await;
+    let (worker, leecher) = (
+        Node::joined(&master, Role::Worker).await,
+        Node::joined(&master, Role::Leecher).await,
+    );
+    until(&master, "the worker is there", |status| {
+        status.members.iter().any(|m| m.role == Role::Worker)
+    })
+    .await;
     worker.data.gate.send_replace(false);
-    master.cluster.set_setting("tasks.per_author", "12").await.unwrap();
+    master
+        .cluster
+        .set_setting("tasks.per_author", "12")
+        .await
+        .unwrap();
     let limit = Duration::from_secs(5);
-    let one = async || master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, limit).await;
+    let one = async || {
+        master
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, limit)
+            .await
+    };
     let refused = poll("a refusal", async || one().await.err()).await;
-    assert!(refused.to_string().contains("tasks.per_author"), "{refused}");
+    assert!(
+        refused.to_string().contains("tasks.per_author"),
+        "{refused}"
+    );
     submit(&leecher, 0, 12).await;
     // A member that calls a master learns the same reason.
-    let further = async || leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, limit / 5).await;
+    let further = async || {
+        leecher
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, limit / 5)
+            .await
+    };
     poll("the leecher's refusal", async || match further().await {
-        Err(ClusterError::Refused { message, .. }) => message.contains("tasks.per_author").then_some(()),
+        Err(ClusterError::Refused { message, .. }) => {
+            message.contains("tasks.per_author").then_some(())
+        }
         _ => None,
     })
     .await;

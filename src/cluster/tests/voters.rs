@@ -6,7 +6,11 @@ use crate::cluster::state::Command;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_without_the_log_are_not_promoted() {
     let first = Node::founder().await;
-    let token = first.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
+    let token = first
+        .cluster
+        .token_create(Role::Master, TIMEOUT)
+        .await
+        .unwrap();
     // Two admitted masters that send heartbeats, but run no Raft.
     let mut silent = Vec::new();
     for _ in 0..2 {
@@ -17,14 +21,24 @@ async fn masters_without_the_log_are_not_promoted() {
             peer_key: node.repo.keypair().public().encode_protobuf(),
             addrs: node.addrs(),
         };
-        let joined = join::join(&node.net, &Clock::default(), first.addrs(), &token, request).await.unwrap();
+        let joined = join::join(&node.net, &Clock::default(), first.addrs(), &token, request)
+            .await
+            .unwrap();
         silent.push((node, joined.admission.certificate));
     }
     let send_heartbeats = async || {
         for (node, certificate) in &silent {
-            let ask = rpc::RpcRequest::Hello { addrs: node.addrs(), storage_id: node.repo.storage_id() };
-            let call = rpc::Call { certificate: Some(certificate.clone()), ask };
-            rpc::call(&node.net, first.net.local_peer(), &call, TIMEOUT).await.unwrap();
+            let ask = rpc::RpcRequest::Hello {
+                addrs: node.addrs(),
+                storage_id: node.repo.storage_id(),
+            };
+            let call = rpc::Call {
+                certificate: Some(certificate.clone()),
+                ask,
+            };
+            rpc::call(&node.net, first.net.local_peer(), &call, TIMEOUT)
+                .await
+                .unwrap();
         }
     };
     let raft = first.cluster.raft().unwrap();
@@ -43,7 +57,11 @@ async fn masters_without_the_log_are_not_promoted() {
     poll("thirty heartbeats", waited).await;
     assert_eq!(raft.status().voters.len(), 1);
     // If they were voters, there would be no majority and no task would be accepted.
-    first.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
+    first
+        .cluster
+        .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+        .await
+        .unwrap();
     for (node, _) in silent {
         node.stop().await;
     }
@@ -59,25 +77,42 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     }
     let leader = async || {
         let leads = |m: &&Node| m.cluster.raft().unwrap().status().is_leader;
-        masters.iter().find(leads).map(|m| m.cluster.raft().unwrap())
+        masters
+            .iter()
+            .find(leads)
+            .map(|m| m.cluster.raft().unwrap())
     };
     let settled = async |voters: usize, learners: usize| {
-        poll(&format!("{voters} voters and {learners} learners"), async || {
-            let raft = leader().await?;
-            let (status, group) = (raft.status(), raft.group());
-            let settled = group.committed && !group.joint;
-            (settled && (status.voters.len(), status.learners.len()) == (voters, learners)).then_some((raft, status))
-        })
+        poll(
+            &format!("{voters} voters and {learners} learners"),
+            async || {
+                let raft = leader().await?;
+                let (status, group) = (raft.status(), raft.group());
+                let settled = group.committed && !group.joint;
+                (settled && (status.voters.len(), status.learners.len()) == (voters, learners))
+                    .then_some((raft, status))
+            },
+        )
         .await
     };
     let (_, status) = settled(3, 1).await;
     let spare = status.learners[0].0;
-    let removed = status.voters.iter().map(|(node, _)| *node).find(|node| *node != status.node).unwrap();
+    let removed = status
+        .voters
+        .iter()
+        .map(|(node, _)| *node)
+        .find(|node| *node != status.node)
+        .unwrap();
     let link = masters[0].cluster.link().unwrap();
-    link.propose_one(Command::Remove { node: removed }, TIMEOUT).await.unwrap();
+    link.propose_one(Command::Remove { node: removed }, TIMEOUT)
+        .await
+        .unwrap();
     let (raft, status) = settled(3, 0).await;
     let voters: Vec<_> = status.voters.iter().map(|(node, _)| *node).collect();
-    assert!(voters.contains(&spare) && !voters.contains(&removed), "{voters:?}");
+    assert!(
+        voters.contains(&spare) && !voters.contains(&removed),
+        "{voters:?}"
+    );
 
     // As if the leader had failed between the two entries of a membership change.
     let others = voters.iter().copied().filter(|node| *node != spare);
@@ -90,10 +125,18 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn five_masters_join_at_once_and_one_of_six_stands_by() {
     let first = Node::founder().await;
-    let others = futures::future::join_all((0..5).map(|_| Node::joined(&first, Role::Master))).await;
+    let others =
+        futures::future::join_all((0..5).map(|_| Node::joined(&first, Role::Master))).await;
     for master in &others {
-        until(master, "six masters, five voters", |s| s.members.len() == 6 && voters(s) == 5).await;
-        master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
+        until(master, "six masters, five voters", |s| {
+            s.members.len() == 6 && voters(s) == 5
+        })
+        .await;
+        master
+            .cluster
+            .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
+            .await
+            .unwrap();
     }
     stop_all(others.into_iter().chain([first])).await;
 }
@@ -102,7 +145,10 @@ async fn five_masters_join_at_once_and_one_of_six_stands_by() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_standby_master_takes_the_vote_of_a_dead_one() {
     let first = Node::founder().await;
-    let (second, dead) = (Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await);
+    let (second, dead) = (
+        Node::joined(&first, Role::Master).await,
+        Node::joined(&first, Role::Master).await,
+    );
     until(&first, "three voters", |status| voters(status) == 3).await;
     let standby = Node::joined(&first, Role::Master).await;
     let (peer, dead_peer) = (standby.net.local_peer(), dead.net.local_peer());
@@ -113,6 +159,9 @@ async fn a_standby_master_takes_the_vote_of_a_dead_one() {
         let votes = |peer| status.voters.iter().any(|(_, info)| info.peer == peer);
         votes(peer) && !votes(dead_peer)
     });
-    tokio::time::timeout(grace + TIMEOUT, replaced).await.unwrap().unwrap();
+    tokio::time::timeout(grace + TIMEOUT, replaced)
+        .await
+        .unwrap()
+        .unwrap();
     stop_all([standby, second, first]).await;
 }

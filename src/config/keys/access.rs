@@ -8,8 +8,10 @@ use crate::config::{
 };
 
 /// IPFS Companion and its beta, which Kubo allows too.
-const COMPANION: [&str; 2] =
-    ["chrome-extension://nibjojkomfdiaoajekhjakgkdhaomnch", "chrome-extension://hjoieblefckbooibpepigmacodalfndh"];
+const COMPANION: [&str; 2] = [
+    "chrome-extension://nibjojkomfdiaoajekhjakgkdhaomnch",
+    "chrome-extension://hjoieblefckbooibpepigmacodalfndh",
+];
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(

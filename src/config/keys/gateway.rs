@@ -38,8 +38,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .default(|| Value::List(vec!["any".into()]))
     .check(|value| Hosts::parse(list(value)?).map(drop)),
-    Key::new("gateway.routing", "IPFS_KIT_GATEWAY_ROUTING", Shape::Flag, "Whether the gateway serves /routing/v1")
-        .unset("true if gateway.serve is all"),
+    Key::new(
+        "gateway.routing",
+        "IPFS_KIT_GATEWAY_ROUTING",
+        Shape::Flag,
+        "Whether the gateway serves /routing/v1",
+    )
+    .unset("true if gateway.serve is all"),
     Key::new(
         "gateway.certificate",
         "IPFS_KIT_GATEWAY_CERTIFICATE",
@@ -57,14 +62,22 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "gateway.timeout",
         "IPFS_KIT_GATEWAY_TIMEOUT",
-        Shape::Time { min_ms: 1000, max_ms: HOUR_MS, zero: false },
+        Shape::Time {
+            min_ms: 1000,
+            max_ms: HOUR_MS,
+            zero: false,
+        },
         "How long the gateway waits for a block or a name before it answers 504",
     )
     .default(|| Value::Time(Duration::from_secs(30))),
     Key::new(
         "gateway.max_duration",
         "IPFS_KIT_GATEWAY_MAX_DURATION",
-        Shape::Time { min_ms: 1000, max_ms: 168 * HOUR_MS, zero: true },
+        Shape::Time {
+            min_ms: 1000,
+            max_ms: 168 * HOUR_MS,
+            zero: true,
+        },
         "Time after which the gateway cuts off a response",
     )
     .default(|| Value::Time(Duration::from_millis(HOUR_MS))),

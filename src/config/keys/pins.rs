@@ -41,5 +41,6 @@ pub(super) const KEYS: &[Key] = &[
 fn check_zone(zone: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     let fits = (1..=63).contains(&zone.chars().count()) && zone.chars().all(is_allowed);
-    fits.then_some(()).ok_or_else(|| "is not the name of a zone".into())
+    fits.then_some(())
+        .ok_or_else(|| "is not the name of a zone".into())
 }

@@ -19,14 +19,22 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "api.heartbeat_interval",
         "IPFS_KIT_API_HEARTBEAT_INTERVAL",
-        Shape::Time { min_ms: 50, max_ms: 3_600_000, zero: false },
+        Shape::Time {
+            min_ms: 50,
+            max_ms: 3_600_000,
+            zero: false,
+        },
         "the time between heartbeats of event streams",
     )
     .default(|| Value::Time(DEFAULT_HEARTBEAT)),
     Key::new(
         "api.drain_timeout",
         "IPFS_KIT_API_DRAIN_TIMEOUT",
-        Shape::Time { min_ms: 0, max_ms: 3_600_000, zero: false },
+        Shape::Time {
+            min_ms: 0,
+            max_ms: 3_600_000,
+            zero: false,
+        },
         "how long requests in flight may run on when the API's workers stop or restart",
     )
     .unset("30s; at a stop, only while they move data"),
@@ -48,9 +56,24 @@ pub(super) const KEYS: &[Key] = &[
     )
     .in_config(
         |config, value| {
-            text(value).map(|value| config.log.format = if value == "json" { LogFormat::Json } else { LogFormat::Text })
+            text(value).map(|value| {
+                config.log.format = if value == "json" {
+                    LogFormat::Json
+                } else {
+                    LogFormat::Text
+                }
+            })
         },
-        |config| Value::Text(if config.log.format == LogFormat::Json { "json" } else { "text" }.into()),
+        |config| {
+            Value::Text(
+                if config.log.format == LogFormat::Json {
+                    "json"
+                } else {
+                    "text"
+                }
+                .into(),
+            )
+        },
     ),
     Key::new(
         "logging.file",
@@ -61,7 +84,15 @@ pub(super) const KEYS: &[Key] = &[
     .unset("standard error")
     .in_config(
         |config, value| text(value).map(|value| config.log.file = Some(PathBuf::from(value))),
-        |config| optional(config.log.file.as_ref().map(|path| path.display().to_string())),
+        |config| {
+            optional(
+                config
+                    .log
+                    .file
+                    .as_ref()
+                    .map(|path| path.display().to_string()),
+            )
+        },
     ),
     Key::new(
         "logging.max_size",
@@ -70,8 +101,13 @@ pub(super) const KEYS: &[Key] = &[
         "the size at which that file is rotated; 0 is never",
     )
     .default(|| Value::Bytes(50_000_000)),
-    Key::new("logging.keep", "IPFS_KIT_LOGGING_KEEP", Shape::Number(1, 1_000), "how many rotated log files are kept")
-        .default(|| Value::Number(5)),
+    Key::new(
+        "logging.keep",
+        "IPFS_KIT_LOGGING_KEEP",
+        Shape::Number(1, 1_000),
+        "how many rotated log files are kept",
+    )
+    .default(|| Value::Number(5)),
     Key::new(
         "monitor.address",
         "IPFS_KIT_MONITOR_ADDRESS",
@@ -79,5 +115,9 @@ pub(super) const KEYS: &[Key] = &[
         "where /health, /ready, /settled and /metrics are served without a token, and nothing else",
     )
     .unset("only on the API")
-    .check(|value| address::api_listen(text(value)?).map(drop).map_err(unusable)),
+    .check(|value| {
+        address::api_listen(text(value)?)
+            .map(drop)
+            .map_err(unusable)
+    }),
 ];

@@ -112,30 +112,44 @@ fn absolute_paths(value: &Value) -> Result<(), String> {
 
 fn author(text: &str) -> Result<(), String> {
     let is_valid = matches!(text, "self" | "any") || id_text::decode::<PeerId>(text).is_ok();
-    if is_valid { Ok(()) } else { Err(format!("has '{text}'")) }
+    if is_valid {
+        Ok(())
+    } else {
+        Err(format!("has '{text}'"))
+    }
 }
 
 /// Parses an entry of `tasks.handlers` into the kind and the command with its arguments.
 pub(in crate::config) fn handler(text: &str) -> Result<(String, Vec<String>), String> {
-    let (kind, command) = text.split_once('=').ok_or_else(|| format!("has '{text}'; write KIND=PROGRAM ARGUMENT…"))?;
+    let (kind, command) = text
+        .split_once('=')
+        .ok_or_else(|| format!("has '{text}'; write KIND=PROGRAM ARGUMENT…"))?;
     let command: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
     check_handler(kind, &command).map(|()| (kind.to_owned(), command))
 }
 
 pub(in crate::config) fn check_handler(kind: &str, command: &[String]) -> Result<(), String> {
     if kind == SENT_KIND {
-        return Err(format!("has the kind '{kind}', which is that of sent programs; see tasks.program_authors"));
+        return Err(format!(
+            "has the kind '{kind}', which is that of sent programs; see tasks.program_authors"
+        ));
     }
-    let named = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+    let named =
+        |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
     if !(1..=64).contains(&kind.len()) || !kind.bytes().all(named) {
-        return Err(format!("has the kind '{kind}'; use 1 to 64 lower-case letters, digits, '-', '_' or '.'"));
+        return Err(format!(
+            "has the kind '{kind}'; use 1 to 64 lower-case letters, digits, '-', '_' or '.'"
+        ));
     }
     if command.first().is_none_or(String::is_empty) {
         return Err(format!("names no program for the kind '{kind}'"));
     }
     // It would be searched in the folder of the attempt.
     if command[0].contains('/') && !command[0].starts_with('/') {
-        return Err(format!("has the program '{}'; give its absolute path, or a name in PATH", command[0]));
+        return Err(format!(
+            "has the program '{}'; give its absolute path, or a name in PATH",
+            command[0]
+        ));
     }
     Ok(())
 }

@@ -7,13 +7,28 @@ fn every_default_is_allowed_and_round_trips() {
     let mut config = Config::new("/repo");
     for key in KEYS {
         let value = key.value(&config);
-        assert_eq!(value == Value::Unset, !key.unset.is_empty() && key.name != "import.profile", "{}", key.name);
+        assert_eq!(
+            value == Value::Unset,
+            !key.unset.is_empty() && key.name != "import.profile",
+            "{}",
+            key.name
+        );
         if value != Value::Unset {
-            assert_eq!(key.shape.read(&value.to_string()), Ok(value.clone()), "{}", key.name);
-            key.set(&mut config, &value).unwrap_or_else(|e| panic!("{} {e}", key.name));
+            assert_eq!(
+                key.shape.read(&value.to_string()),
+                Ok(value.clone()),
+                "{}",
+                key.name
+            );
+            key.set(&mut config, &value)
+                .unwrap_or_else(|e| panic!("{} {e}", key.name));
             assert_eq!(key.value(&config), value, "{}", key.name);
         }
-        assert!(key.variable.starts_with("IPFS_KIT_") && !key.shape.allowed().is_empty(), "{}", key.name);
+        assert!(
+            key.variable.starts_with("IPFS_KIT_") && !key.shape.allowed().is_empty(),
+            "{}",
+            key.name
+        );
     }
 }
 
@@ -37,12 +52,19 @@ fn every_setting_changes_only_its_own_field() {
         let value = key.shape.read(&text).unwrap();
         let mut config = Config::new("/repo");
         let others: Vec<String> = KEYS.iter().map(|key| key.shown(&config)).collect();
-        key.set(&mut config, &value).unwrap_or_else(|e| panic!("{} {e}", key.name));
+        key.set(&mut config, &value)
+            .unwrap_or_else(|e| panic!("{} {e}", key.name));
         assert_eq!(key.value(&config), value, "{}", key.name);
         for (other, before) in KEYS.iter().zip(others) {
             let group = key.name.starts_with("import.") && other.name.starts_with("import.");
             if other.name != key.name && !group {
-                assert_eq!(other.shown(&config), before, "{} changed {}", key.name, other.name);
+                assert_eq!(
+                    other.shown(&config),
+                    before,
+                    "{} changed {}",
+                    key.name,
+                    other.name
+                );
             }
         }
     }
@@ -60,24 +82,40 @@ fn settings_with_and_without_a_field_are_read_alike() {
         ("discovery.peering", format!("/p2p/{peer}")),
     ];
     for (name, text) in given {
-        let settings = crate::config::Settings::read("f.yaml".as_ref(), &format!("{name}: {text}")).unwrap();
+        let settings =
+            crate::config::Settings::read("f.yaml".as_ref(), &format!("{name}: {text}")).unwrap();
         for key in KEYS {
-            let expected = if key.name == name { text.clone() } else { key.value(&Config::new("/repo")).to_string() };
-            assert_eq!(settings.get(key.name).to_string(), expected, "{} after {name}", key.name);
+            let expected = if key.name == name {
+                text.clone()
+            } else {
+                key.value(&Config::new("/repo")).to_string()
+            };
+            assert_eq!(
+                settings.get(key.name).to_string(),
+                expected,
+                "{} after {name}",
+                key.name
+            );
         }
     }
 }
 
 #[test]
 fn no_two_settings_share_a_name_or_variable() {
-    let words: std::collections::HashSet<_> = KEYS.iter().flat_map(|key| [key.name, key.variable]).collect();
+    let words: std::collections::HashSet<_> = KEYS
+        .iter()
+        .flat_map(|key| [key.name, key.variable])
+        .collect();
     assert_eq!(words.len(), 2 * KEYS.len());
 }
 
 #[test]
 fn a_handler_is_a_kind_and_a_command() {
     let command = ["/bin/thumb", "--size=9", "x"].map(str::to_owned).to_vec();
-    assert_eq!(handler("thumbnail=/bin/thumb --size=9  x"), Ok(("thumbnail".to_owned(), command)));
+    assert_eq!(
+        handler("thumbnail=/bin/thumb --size=9  x"),
+        Ok(("thumbnail".to_owned(), command))
+    );
     for (bad, why) in [
         ("thumbnail", "KIND=PROGRAM"),
         ("Thumb nail=x", "lower-case"),

@@ -54,8 +54,14 @@ pub(in crate::content) struct MemberState {
 
 impl MemberState {
     /// `None` outside a cluster.
-    pub(in crate::content) fn new(routing: &Routing, lineage: &Arc<Lineage>, purpose: Purpose) -> Option<Arc<Self>> {
-        routing.placements().filter(|_| purpose != Purpose::Repair)?;
+    pub(in crate::content) fn new(
+        routing: &Routing,
+        lineage: &Arc<Lineage>,
+        purpose: Purpose,
+    ) -> Option<Arc<Self>> {
+        routing
+            .placements()
+            .filter(|_| purpose != Purpose::Repair)?;
         Some(Arc::new(MemberState {
             routing: routing.clone(),
             lineage: lineage.clone(),
@@ -74,7 +80,11 @@ impl MemberState {
 impl BlockSource {
     /// Whether fetched blocks are known to pass through.
     pub(super) fn is_passing(&self) -> bool {
-        self.may_pass() && self.member.as_ref().is_some_and(|member| member.is_passing.load(Relaxed))
+        self.may_pass()
+            && self
+                .member
+                .as_ref()
+                .is_some_and(|member| member.is_passing.load(Relaxed))
     }
 
     /// A disk cache takes the place of the memory.
@@ -101,7 +111,10 @@ impl BlockSource {
         if is_first && *cid != self.root && self.may_pass() && !self.is_passing() {
             self.decide_by_root(member).await?;
         }
-        let is_undecided = is_first && self.may_pass() && !self.is_passing() && Codec::from(cid.codec()) != Codec::Raw;
+        let is_undecided = is_first
+            && self.may_pass()
+            && !self.is_passing()
+            && Codec::from(cid.codec()) != Codec::Raw;
         let is_held_back = is_undecided || self.is_passing();
         if !is_held_back {
             self.release_ahead(cid).await;
@@ -151,7 +164,10 @@ impl BlockSource {
             self.passes_by_block(&self.root, &bytes).await;
         } else if !self.blocks.has(&self.root).await?
             && let Some(placements) = member.routing.placements()
-            && placements.get(self.root).await.is_some_and(|placement| !placement.parts.is_empty())
+            && placements
+                .get(self.root)
+                .await
+                .is_some_and(|placement| !placement.parts.is_empty())
         {
             member.is_passing.store(true, Relaxed);
         }
@@ -179,7 +195,10 @@ impl BlockSource {
         let capacity = self.blocks.capacity();
         let is_large = match place {
             Ok(None) => false,
-            Ok(Some(Place { whole_bytes: Some(bytes), .. })) => capacity.is_some_and(|capacity| *bytes > capacity / 4),
+            Ok(Some(Place {
+                whole_bytes: Some(bytes),
+                ..
+            })) => capacity.is_some_and(|capacity| *bytes > capacity / 4),
             Ok(Some(_)) | Err(Unanswered) => true,
         };
 
@@ -193,11 +212,20 @@ impl BlockSource {
 
     fn session_for(&self, member: &MemberState, exchange: &Exchange, place: &Place) -> Session {
         let open = || {
-            place.peers.iter().for_each(|peer| member.routing.hint(&place.root, *peer, Vec::new()));
+            place
+                .peers
+                .iter()
+                .for_each(|peer| member.routing.hint(&place.root, *peer, Vec::new()));
             exchange.session_of(&place.root, self.request.clone())
         };
 
-        let mut sessions = member.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        sessions.get_or_insert_with(|| LruCache::sparse(MAX_SESSIONS)).get_or_insert(place.root, open).clone()
+        let mut sessions = member
+            .sessions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        sessions
+            .get_or_insert_with(|| LruCache::sparse(MAX_SESSIONS))
+            .get_or_insert(place.root, open)
+            .clone()
     }
 }

@@ -27,8 +27,21 @@ impl Content {
         let choose = move || {
             let _lock = lock;
             let mut collection = content.repo.blocks().collect()?;
-            let walk = MarkWalk { strict: false, ..MarkWalk::strict(&content, collection.marker(), runtime) };
-            walk.roots(&content, || if caller.is_closed() { Err(stream_closed(())) } else { Ok(()) }, |_, _| ())?;
+            let walk = MarkWalk {
+                strict: false,
+                ..MarkWalk::strict(&content, collection.marker(), runtime)
+            };
+            walk.roots(
+                &content,
+                || {
+                    if caller.is_closed() {
+                        Err(stream_closed(()))
+                    } else {
+                        Ok(())
+                    }
+                },
+                |_, _| (),
+            )?;
             Ok(collection.coldest(bytes, PAGE)?)
         };
         spawn_blocking(choose).await.map_err(ContentError::joined)?
@@ -57,7 +70,10 @@ pub(crate) struct PinnedBlocks {
 impl PinnedBlocks {
     /// The same walk, in which a missing block is listed as one without links.
     pub(crate) fn skipping_missing(self) -> Self {
-        PinnedBlocks { skips_missing: true, ..self }
+        PinnedBlocks {
+            skips_missing: true,
+            ..self
+        }
     }
 
     /// The next blocks. A missing one is an error.
@@ -88,10 +104,11 @@ impl PinnedBlocks {
 
         match self.source.links(cid).await {
             Err(ContentError::NotFoundOffline { .. }) if self.skips_missing => Ok(Vec::new()),
-            Err(ContentError::NotFoundOffline { cid }) => {
-                Err(StoreError::tier(Kind::NotFound, format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"))
-                    .into())
-            }
+            Err(ContentError::NotFoundOffline { cid }) => Err(StoreError::tier(
+                Kind::NotFound,
+                format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"),
+            )
+            .into()),
             links => links,
         }
     }

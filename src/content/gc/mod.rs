@@ -65,27 +65,48 @@ impl Content {
     /// Removes every block that no root reaches, then compacts segments to free disk space. The stream has the removed
     /// CIDs with the raw codec, as blocks are stored by hash; dropping it stops the collection. When a pinned or held
     /// block is missing, its links are unknown: the collection fails and removes nothing.
-    pub fn collect(&self) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
+    pub fn collect(
+        &self,
+    ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(QUEUE, move |sender| async move {
             let lock = Arc::clone(&content.collection_lock).lock_owned().await;
             let (runtime, send_time_left) = (Handle::current(), Cell::new(TOTAL_SEND_TIMEOUT));
-            let run = CollectionRun { content: content.offline(), sender, runtime, send_time_left, _lock: lock };
-            crate::base::spawn_blocking(move || run.all()).await.map_err(ContentError::joined)?
+            let run = CollectionRun {
+                content: content.offline(),
+                sender,
+                runtime,
+                send_time_left,
+                _lock: lock,
+            };
+            crate::base::spawn_blocking(move || run.all())
+                .await
+                .map_err(ContentError::joined)?
         })
     }
 
     /// Marks a new root and its DAG in a running collection. The root must already be recorded or registered as in
     /// progress.
     pub(super) async fn protect(&self, root: Cid) -> Result<(), ContentError> {
-        let Some(marker) = self.repo.blocks().marker() else { return Ok(()) };
+        let Some(marker) = self.repo.blocks().marker() else {
+            return Ok(());
+        };
         let (source, runtime) = (self.source(root).offline(), Handle::current());
         let walk = move || {
-            let mut walk = MarkWalk { marker, source, runtime, strict: false, tree: false, damaged: None };
+            let mut walk = MarkWalk {
+                marker,
+                source,
+                runtime,
+                strict: false,
+                tree: false,
+                damaged: None,
+            };
             walk.marker.keep(&root);
             walk.mark_reachable(|| Ok(()))
         };
-        crate::base::spawn_blocking(walk).await.map_err(ContentError::joined)?
+        crate::base::spawn_blocking(walk)
+            .await
+            .map_err(ContentError::joined)?
     }
 
     /// Blocks sweeps while a possibly unreachable `root` becomes a root of the collection; otherwise a sweep could
@@ -105,14 +126,23 @@ impl Content {
 
     /// Removes those of these blocks that no root reaches, and returns for the others what needs them. Waits for a
     /// running collection.
-    pub(super) async fn remove_unless_kept(&self, cids: Vec<Cid>) -> Result<HashMap<Multihash, String>, ContentError> {
+    pub(super) async fn remove_unless_kept(
+        &self,
+        cids: Vec<Cid>,
+    ) -> Result<HashMap<Multihash, String>, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let (content, runtime) = (self.offline(), Handle::current());
         // Closed when the caller drops this future.
         let (caller, _waiting) = oneshot::channel::<()>();
         let remove = move || {
             let _lock = lock;
-            let check_cancelled = || if caller.is_closed() { Err(stream_closed(())) } else { Ok(()) };
+            let check_cancelled = || {
+                if caller.is_closed() {
+                    Err(stream_closed(()))
+                } else {
+                    Ok(())
+                }
+            };
             let blocks = content.repo.blocks();
             let mut collection = blocks.collect()?;
             let asked: HashSet<&Multihash> = cids.iter().map(Cid::hash).collect();
@@ -136,22 +166,32 @@ impl Content {
             check_cancelled()?;
             let removed: HashSet<Multihash> = {
                 let _exclusive = content.sweep_lock.blocking_write();
-                collection.remove_these(&cids)?.iter().map(|cid| *cid.hash()).collect()
+                collection
+                    .remove_these(&cids)?
+                    .iter()
+                    .map(|cid| *cid.hash())
+                    .collect()
             };
             drop(collection);
             if !removed.is_empty() {
                 runtime.block_on(blocks.sync())?;
                 blocks.tidy();
             }
-            for cid in cids.iter().filter(|cid| cid.hash().code() != 0 && !removed.contains(cid.hash())) {
+            for cid in cids
+                .iter()
+                .filter(|cid| cid.hash().code() != 0 && !removed.contains(cid.hash()))
+            {
                 if runtime.block_on(blocks.has(cid))? {
-                    let why = "something that is being added or changed may rely on it; try again later";
+                    let why =
+                        "something that is being added or changed may rely on it; try again later";
                     kept.entry(*cid.hash()).or_insert_with(|| why.to_owned());
                 }
             }
             Ok(kept)
         };
-        crate::base::spawn_blocking(remove).await.map_err(ContentError::joined)?
+        crate::base::spawn_blocking(remove)
+            .await
+            .map_err(ContentError::joined)?
     }
 }
 
@@ -199,7 +239,11 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
     ) -> Result<(), ContentError> {
         let repo = &content.repo;
         // The other holds are read before and after the pins, so that a root is found that moves between the two.
-        let others = || content.holds_without_pins().map(|holds| holds.map(|hold| (hold.owner.kind, hold.root)));
+        let others = || {
+            content
+                .holds_without_pins()
+                .map(|holds| holds.map(|hold| (hold.owner.kind, hold.root)))
+        };
         let mut held: Vec<(OwnerKind, Cid)> = others()?.collect();
 
         let mut after = None;
@@ -234,7 +278,10 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             self.marker.as_mut().keep(&root);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(self.marker.as_mut(), Marked::All("in the files tree, or below what is being pinned"));
+        on_marked(
+            self.marker.as_mut(),
+            Marked::All("in the files tree, or below what is being pinned"),
+        );
         Ok(())
     }
 
@@ -247,16 +294,31 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
     /// only way to stored blocks.
     fn is_damaged_branch(&mut self, cid: &Cid) -> Result<bool, ContentError> {
         let count = self.source.blocks.damaged_since_opening();
-        if self.damaged.as_ref().is_none_or(|(read_at, _)| *read_at != count) {
+        if self
+            .damaged
+            .as_ref()
+            .is_none_or(|(read_at, _)| *read_at != count)
+        {
             let lost = self.runtime.block_on(self.source.blocks.lost())?;
-            self.damaged = Some((count, lost.into_iter().filter_map(|damage| Some(*damage.cid?.hash())).collect()));
+            self.damaged = Some((
+                count,
+                lost.into_iter()
+                    .filter_map(|damage| Some(*damage.cid?.hash()))
+                    .collect(),
+            ));
         }
-        let is_damaged = self.damaged.as_ref().is_some_and(|(_, damaged)| damaged.contains(cid.hash()));
+        let is_damaged = self
+            .damaged
+            .as_ref()
+            .is_some_and(|(_, damaged)| damaged.contains(cid.hash()));
         Ok(is_damaged && Codec::from(cid.codec()) != Codec::Raw)
     }
 
     /// Marks the DAGs below the marked roots; `check_cancelled` fails after cancellation.
-    fn mark_reachable(&mut self, check_cancelled: impl Fn() -> Result<(), ContentError>) -> Result<(), ContentError> {
+    fn mark_reachable(
+        &mut self,
+        check_cancelled: impl Fn() -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
         loop {
             match self.marker.as_mut().walk(MARK_STEP)? {
                 MarkStep::End => return Ok(()),
@@ -266,13 +328,19 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                     return Err(ContentError::KeptMissing { cid: Box::new(cid) });
                 }
                 MarkStep::Missing(_) if !self.strict && !self.may_be_unread() => {}
-                MarkStep::Missing(cid) => return Err(ContentError::KeptMissing { cid: Box::new(cid) }),
+                MarkStep::Missing(cid) => {
+                    return Err(ContentError::KeptMissing { cid: Box::new(cid) });
+                }
                 MarkStep::Unread(cid) => {
                     let read = self.runtime.block_on(self.source.get(&cid));
                     match read.and_then(|bytes| Ok(dag::links(&cid, &bytes)?)) {
-                        Ok(links) => links.iter().for_each(|link| self.marker.as_mut().keep(link)),
+                        Ok(links) => links
+                            .iter()
+                            .for_each(|link| self.marker.as_mut().keep(link)),
                         Err(error) if self.strict || self.may_be_unread() => return Err(error),
-                        Err(error @ ContentError::Store(StoreError::Tier { .. })) => return Err(error),
+                        Err(error @ ContentError::Store(StoreError::Tier { .. })) => {
+                            return Err(error);
+                        }
                         Err(error @ ContentError::Store(_)) if self.tree => return Err(error),
                         Err(_) if self.tree && self.is_damaged_branch(&cid)? => {
                             return Err(ContentError::KeptMissing { cid: Box::new(cid) });
@@ -300,8 +368,9 @@ impl CollectionRun {
         let mut collection = blocks.collect()?;
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let mut pins_lack_blocks = false;
-        let on_marked =
-            |marker: &Marker, marked| pins_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves;
+        let on_marked = |marker: &Marker, marked| {
+            pins_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves
+        };
         walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
         let removed = {
             let _exclusive = self.content.sweep_lock.blocking_write();
@@ -311,8 +380,14 @@ impl CollectionRun {
         if removed > 0 {
             self.runtime.block_on(blocks.sync())?;
         }
-        let near = blocks.limit().is_some_and(|limit| blocks.stat().disk_bytes > limit / 10 * 8);
-        let least = if near { NEAR_LIMIT_PERCENT } else { TIDY_PERCENT };
+        let near = blocks
+            .limit()
+            .is_some_and(|limit| blocks.stat().disk_bytes > limit / 10 * 8);
+        let least = if near {
+            NEAR_LIMIT_PERCENT
+        } else {
+            TIDY_PERCENT
+        };
         // On the runtime, so that dropping the stream cancels it.
         let compacted = self.runtime.block_on(async {
             tokio::select! {
@@ -320,11 +395,17 @@ impl CollectionRun {
                 () = self.sender.closed() => Ok(Default::default()),
             }
         })?;
-        tracing::info!(removed, disk_bytes = compacted.removed_bytes, "garbage was collected");
+        tracing::info!(
+            removed,
+            disk_bytes = compacted.removed_bytes,
+            "garbage was collected"
+        );
         if let Err(error) = self.runtime.block_on(self.content.prune_lists()) {
             tracing::warn!(%error, "the roots of removed content stay listed");
         }
-        let Some(archive) = blocks.archive() else { return Ok(()) };
+        let Some(archive) = blocks.archive() else {
+            return Ok(());
+        };
         if pins_lack_blocks {
             tracing::warn!(
                 "no pack is reclaimed: one may have the pinned blocks that are missing; see 'ipfs-kit pin verify'"
@@ -340,7 +421,11 @@ impl CollectionRun {
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {
-        if self.sender.is_closed() { Err(stream_closed(())) } else { Ok(()) }
+        if self.sender.is_closed() {
+            Err(stream_closed(()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Reports a removed block. Gives up on a reader that is too slow, as other collections wait for this one.
@@ -353,7 +438,9 @@ impl CollectionRun {
                 if left.is_zero() {
                     return Ok(());
                 }
-                let sent = self.runtime.block_on(self.sender.send_timeout(item, SEND_TIMEOUT.min(left)));
+                let sent = self
+                    .runtime
+                    .block_on(self.sender.send_timeout(item, SEND_TIMEOUT.min(left)));
                 self.send_time_left.set(if sent.is_ok() {
                     left.saturating_sub(begun.elapsed())
                 } else {

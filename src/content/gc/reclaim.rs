@@ -37,10 +37,18 @@ pub(crate) struct Reclaimed {
 
 impl Content {
     /// Removes the blocks that only the `due` released roots reach, except those below `needed`.
-    pub(crate) async fn reclaim(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
+    pub(crate) async fn reclaim(
+        &self,
+        due: Vec<ListedRoot>,
+        needed: Vec<Cid>,
+    ) -> Result<Reclaimed, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let (caller, _waiting) = oneshot::channel();
-        let run = ReclaimRun { content: self.offline(), runtime: Handle::current(), caller };
+        let run = ReclaimRun {
+            content: self.offline(),
+            runtime: Handle::current(),
+            caller,
+        };
 
         let reclaiming = spawn_blocking(move || {
             let _lock = lock;
@@ -72,7 +80,9 @@ impl Content {
 
     /// Returns the space of removed blocks in the archive.
     pub(crate) async fn reclaim_packs(&self) -> Result<(), ContentError> {
-        let Some(archive) = self.repo.blocks().archive() else { return Ok(()) };
+        let Some(archive) = self.repo.blocks().archive() else {
+            return Ok(());
+        };
         let _lock = self.collection_lock.lock().await;
         Ok(archive.reclaim().await?)
     }
@@ -82,8 +92,10 @@ impl Content {
         for list in [RootList::Own, RootList::Released, RootList::Inherited] {
             let mut gone = Vec::new();
             for row in self.repo.pins().listed(list).await? {
-                let is_inline_leaf = row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
-                let has_record = self.repo.blocks().is_archived(&row.root) || self.repo.blocks().has(&row.root).await?;
+                let is_inline_leaf =
+                    row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
+                let has_record = self.repo.blocks().is_archived(&row.root)
+                    || self.repo.blocks().has(&row.root).await?;
                 if is_inline_leaf || !has_record {
                     gone.push(row);
                 }
@@ -110,27 +122,41 @@ impl ReclaimRun {
         let had_operations = !repo.pins().roots_under_way().is_empty();
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let mut holds_lack_blocks = false;
-        let on_marked =
-            |marker: &Marker, marked| holds_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves;
+        let on_marked = |marker: &Marker, marked| {
+            holds_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves
+        };
         walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
 
         // After the holds, so that a root that is released in between is in one of the two.
         let due = self.mark_listed(&mut collection, due)?;
-        let has_unlisted_keepers = !needed.is_empty() || had_operations || !repo.pins().roots_under_way().is_empty();
+        let has_unlisted_keepers =
+            !needed.is_empty() || had_operations || !repo.pins().roots_under_way().is_empty();
         self.mark(&mut collection, needed)?;
 
-        let (kept, unkept): (Vec<_>, Vec<_>) =
-            due.into_iter().partition(|row| collection.marker().keeps_all_below(&row.root));
-        let candidates = self.runtime.block_on(self.unmarked_below(&mut collection, &unkept))?;
+        let (kept, unkept): (Vec<_>, Vec<_>) = due
+            .into_iter()
+            .partition(|row| collection.marker().keeps_all_below(&row.root));
+        let candidates = self
+            .runtime
+            .block_on(self.unmarked_below(&mut collection, &unkept))?;
         let spared = match has_unlisted_keepers {
-            true => self.runtime.block_on(self.manifests_above_marks(&mut collection, &unkept))?,
+            true => self
+                .runtime
+                .block_on(self.manifests_above_marks(&mut collection, &unkept))?,
             false => CidSet::default(),
         };
-        let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates, &spared)? };
+        let removed = if candidates.is_empty() {
+            0
+        } else {
+            self.sweep(&mut collection, candidates, &spared)?
+        };
         drop(collection);
 
         // A kept root stays listed, as its keeper may be brief. An orphan has become a part of other content.
-        let adopted: Vec<_> = kept.into_iter().filter(|row| row.state == RootState::Orphan).collect();
+        let adopted: Vec<_> = kept
+            .into_iter()
+            .filter(|row| row.state == RootState::Orphan)
+            .collect();
 
         self.runtime.block_on(async {
             // Otherwise a crash could bring back blocks that no row leads to.
@@ -138,18 +164,26 @@ impl ReclaimRun {
             repo.pins().unlist(RootList::Released, &adopted).await?;
             self.content.prune_lists().await
         })?;
-        Ok(Reclaimed { blocks: removed, frees_packs: !holds_lack_blocks && repo.blocks().archived().blocks < archived })
+        Ok(Reclaimed {
+            blocks: removed,
+            frees_packs: !holds_lack_blocks && repo.blocks().archived().blocks < archived,
+        })
     }
 
     /// Marks all listed roots except those of the `due` rows that are unchanged, and returns these.
-    fn mark_listed(&self, collection: &mut Collection, due: Vec<ListedRoot>) -> Result<Vec<ListedRoot>, ContentError> {
+    fn mark_listed(
+        &self,
+        collection: &mut Collection,
+        due: Vec<ListedRoot>,
+    ) -> Result<Vec<ListedRoot>, ContentError> {
         let listed = |list| self.runtime.block_on(self.content.repo.pins().listed(list));
         let due: HashMap<Cid, ListedRoot> = due.into_iter().map(|row| (row.root, row)).collect();
 
         // Own roots come first: a hand-over moves its root from there to the released ones.
         let mut kept = listed(RootList::Own)?;
-        let (unchanged, others): (Vec<_>, Vec<_>) =
-            listed(RootList::Released)?.into_iter().partition(|row| due.get(&row.root) == Some(row));
+        let (unchanged, others): (Vec<_>, Vec<_>) = listed(RootList::Released)?
+            .into_iter()
+            .partition(|row| due.get(&row.root) == Some(row));
         kept.extend(others);
         kept.extend(listed(RootList::Inherited)?);
 
@@ -158,7 +192,11 @@ impl ReclaimRun {
     }
 
     /// Marks what is stored of these DAGs.
-    fn mark(&self, collection: &mut Collection, roots: impl IntoIterator<Item = Cid>) -> Result<(), ContentError> {
+    fn mark(
+        &self,
+        collection: &mut Collection,
+        roots: impl IntoIterator<Item = Cid>,
+    ) -> Result<(), ContentError> {
         let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         walk.strict = false;
 
@@ -170,9 +208,15 @@ impl ReclaimRun {
     }
 
     /// The stored blocks of these DAGs that are not marked, each after a block that links to it.
-    async fn unmarked_below(&self, collection: &mut Collection, rows: &[ListedRoot]) -> Result<Vec<Cid>, ContentError> {
+    async fn unmarked_below(
+        &self,
+        collection: &mut Collection,
+        rows: &[ListedRoot],
+    ) -> Result<Vec<Cid>, ContentError> {
         let mut found = Vec::new();
-        let mut walk = StoredBlocks::new(&self.content).through_broken().ignoring(is_invalid_block);
+        let mut walk = StoredBlocks::new(&self.content)
+            .through_broken()
+            .ignoring(is_invalid_block);
         rows.iter().for_each(|row| walk.add_root(row.root));
 
         while let Some(block) = walk.next().await? {
@@ -194,7 +238,13 @@ impl ReclaimRun {
     ) -> Result<CidSet, ContentError> {
         let mut manifests = CidSet::default();
         for row in rows.iter().filter(|row| is_manifest(&row.root)) {
-            let links = self.content.repo.blocks().links(&row.root).await?.unwrap_or_default();
+            let links = self
+                .content
+                .repo
+                .blocks()
+                .links(&row.root)
+                .await?
+                .unwrap_or_default();
             if links.iter().any(|link| collection.marker().keeps(link)) {
                 manifests.insert(&row.root);
             }
@@ -221,16 +271,24 @@ impl ReclaimRun {
         // A running addition protects young blocks, but not the blocks that lead to them.
         let pins = self.content.repo.pins();
         self.runtime.block_on(async {
-            for cid in candidates.iter().filter(|cid| collection.is_only_young(cid)) {
+            for cid in candidates
+                .iter()
+                .filter(|cid| collection.is_only_young(cid))
+            {
                 if !pins.is_listed(RootList::Released, cid)? {
-                    pins.list_root(RootList::Released, *cid, RootState::Orphan).await?;
+                    pins.list_root(RootList::Released, *cid, RootState::Orphan)
+                        .await?;
                 }
             }
             pins.save_lists().await
         })?;
 
-        let locking = async { tokio::time::timeout(SWEEP_LOCK_TIMEOUT, self.content.sweep_lock.write()).await };
-        let Ok(_exclusive) = self.runtime.block_on(locking) else { return Ok(0) };
+        let locking = async {
+            tokio::time::timeout(SWEEP_LOCK_TIMEOUT, self.content.sweep_lock.write()).await
+        };
+        let Ok(_exclusive) = self.runtime.block_on(locking) else {
+            return Ok(0);
+        };
         self.check_cancelled()?;
 
         // From the leaves up, so that after a crash the listed roots lead to the rest.
@@ -239,6 +297,10 @@ impl ReclaimRun {
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {
-        if self.caller.is_closed() { Err(stream_closed(())) } else { Ok(()) }
+        if self.caller.is_closed() {
+            Err(stream_closed(()))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -45,12 +45,20 @@ pub(crate) struct LinkWalk<T = ()> {
 
 impl<T> LinkWalk<T> {
     pub(crate) fn new(repeats: Repeats) -> Self {
-        LinkWalk { pending: Vec::new(), seen: CidSet::default(), repeats, max_pending: MAX_PENDING_LINKS }
+        LinkWalk {
+            pending: Vec::new(),
+            seen: CidSet::default(),
+            repeats,
+            max_pending: MAX_PENDING_LINKS,
+        }
     }
 
     /// The same walk with another limit of queued links.
     pub(crate) fn with_limit(self, max_pending: usize) -> Self {
-        LinkWalk { max_pending, ..self }
+        LinkWalk {
+            max_pending,
+            ..self
+        }
     }
 
     /// Makes `root` the next block. Blocks of earlier roots count as repeats.
@@ -61,7 +69,10 @@ impl<T> LinkWalk<T> {
     }
 
     /// Queues the links of the block that is being visited.
-    pub(crate) fn follow_noted(&mut self, links: impl IntoIterator<Item = (Cid, T)>) -> Result<(), DagError> {
+    pub(crate) fn follow_noted(
+        &mut self,
+        links: impl IntoIterator<Item = (Cid, T)>,
+    ) -> Result<(), DagError> {
         self.follow_some(links, |_| ())
     }
 
@@ -71,7 +82,10 @@ impl<T> LinkWalk<T> {
         links: impl IntoIterator<Item = (Cid, T)>,
         prune: impl FnOnce(&mut Vec<(Cid, T)>),
     ) -> Result<(), DagError> {
-        let mut links = links.into_iter().filter(|(cid, _)| self.should_queue(cid)).collect();
+        let mut links = links
+            .into_iter()
+            .filter(|(cid, _)| self.should_queue(cid))
+            .collect();
         prune(&mut links);
 
         check_limit(self.pending.len() + links.len(), self.max_pending)?;
@@ -106,7 +120,9 @@ impl<T> LinkWalk<T> {
     ) -> impl Iterator<Item = &mut (Cid, T)> {
         let visited = (self.repeats == Repeats::SkipVisited).then_some(&self.seen);
         let next = self.pending.iter_mut().rev().take(count);
-        next.filter(move |(cid, note)| wanted(note) && visited.is_none_or(|visited| !visited.contains(cid)))
+        next.filter(move |(cid, note)| {
+            wanted(note) && visited.is_none_or(|visited| !visited.contains(cid))
+        })
     }
 
     /// For a caller that needs no order: keeps `window` visits `running`, and returns the output of the first that ends.
@@ -141,5 +157,9 @@ fn check_limit(links: usize, limit: usize) -> Result<(), DagError> {
     if links <= limit {
         return Ok(());
     }
-    Err(DagError::TooLarge { what: "links of a DAG waiting", count: links as u64, limit: limit as u64 })
+    Err(DagError::TooLarge {
+        what: "links of a DAG waiting",
+        count: links as u64,
+        limit: limit as u64,
+    })
 }

@@ -8,7 +8,9 @@ use crate::content::ContentError;
 pub(in crate::content) struct ReadAhead<T>(BoxFuture<'static, Result<T, ContentError>>);
 
 impl<T: Send + 'static> ReadAhead<T> {
-    pub(in crate::content) fn start(read: impl Future<Output = Result<T, ContentError>> + Send + 'static) -> Self {
+    pub(in crate::content) fn start(
+        read: impl Future<Output = Result<T, ContentError>> + Send + 'static,
+    ) -> Self {
         let mut read = read.boxed();
         match read.as_mut().now_or_never() {
             Some(done) => ReadAhead(std::future::ready(done).boxed()),

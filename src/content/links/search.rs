@@ -27,7 +27,10 @@ pub(in crate::content) struct DagSearch<T> {
 impl<T: Clone> DagSearch<T> {
     /// A search that reports at most `max_findings` for a root.
     pub(in crate::content) fn new(max_findings: usize) -> Self {
-        DagSearch { searched: CidMap::default(), max_findings }
+        DagSearch {
+            searched: CidMap::default(),
+            max_findings,
+        }
     }
 
     /// The findings at and below `root`, in depth-first order.
@@ -62,7 +65,13 @@ impl<T: Clone> DagSearch<T> {
         }
 
         self.ascend(&mut path, 0);
-        Ok(self.searched.get(&root).cloned().flatten().map(Arc::unwrap_or_clone).unwrap_or_default())
+        Ok(self
+            .searched
+            .get(&root)
+            .cloned()
+            .flatten()
+            .map(Arc::unwrap_or_clone)
+            .unwrap_or_default())
     }
 
     /// Shortens the path to `depth`. The blocks that leave it are done, and pass their findings to their parents.

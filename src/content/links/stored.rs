@@ -49,12 +49,18 @@ impl StoredBlocks {
 
     /// The same walk, which copies blocks from the disk cache to the repo instead of reporting them as missing.
     pub(crate) fn storing_cached(self) -> Self {
-        StoredBlocks { stores_cached: true, ..self }
+        StoredBlocks {
+            stores_cached: true,
+            ..self
+        }
     }
 
     /// The same walk, in which the stub of a lost block counts as a stored block of size 0, with its links.
     pub(crate) fn through_broken(self) -> Self {
-        StoredBlocks { passes_broken: true, ..self }
+        StoredBlocks {
+            passes_broken: true,
+            ..self
+        }
     }
 
     /// The same walk, in which a block has no links if reading them fails with such an error.
@@ -70,7 +76,9 @@ impl StoredBlocks {
     pub(crate) async fn next(&mut self) -> Result<Option<StoredBlock>, ContentError> {
         // The index answers most reads without a wait.
         tokio::task::consume_budget().await;
-        let Some((cid, ())) = self.walk.pop() else { return Ok(None) };
+        let Some((cid, ())) = self.walk.pop() else {
+            return Ok(None);
+        };
 
         let block = self.read(cid).await?;
         self.walk.follow(&block.links)?;
@@ -81,11 +89,23 @@ impl StoredBlocks {
     pub(crate) async fn read(&self, cid: Cid) -> Result<StoredBlock, ContentError> {
         let blocks = &self.source.blocks;
         if self.passes_broken && blocks.is_broken(&cid) {
-            return Ok(StoredBlock { cid, size: Some(0), links: blocks.recorded_links(&cid).await? });
+            return Ok(StoredBlock {
+                cid,
+                size: Some(0),
+                links: blocks.recorded_links(&cid).await?,
+            });
         }
 
-        let size = if self.stores_cached { blocks.served_size(&cid).await } else { blocks.size(&cid).await? };
-        let without_links = |size| StoredBlock { cid, size, links: Vec::new() };
+        let size = if self.stores_cached {
+            blocks.served_size(&cid).await
+        } else {
+            blocks.size(&cid).await?
+        };
+        let without_links = |size| StoredBlock {
+            cid,
+            size,
+            links: Vec::new(),
+        };
         if size.is_none() {
             return Ok(without_links((cid == *empty_dir().cid()).then_some(0)));
         }

@@ -6,7 +6,9 @@ use super::*;
 use crate::base::{Block, Codec, Hash};
 
 fn cid(name: char) -> Cid {
-    *Block::new(Codec::Raw, Hash::Identity, vec![name as u8]).unwrap().cid()
+    *Block::new(Codec::Raw, Hash::Identity, vec![name as u8])
+        .unwrap()
+        .cid()
 }
 
 fn name(cid: Cid) -> char {
@@ -37,14 +39,20 @@ fn order(mut walk: LinkWalk) -> Result<String, DagError> {
 #[test]
 fn repeats_decide_where_a_shared_block_is_visited() {
     assert_eq!(order(LinkWalk::new(Repeats::Visit)).unwrap(), "abdfecdf");
-    assert_eq!(order(LinkWalk::new(Repeats::SkipVisited)).unwrap(), "abdfec");
+    assert_eq!(
+        order(LinkWalk::new(Repeats::SkipVisited)).unwrap(),
+        "abdfec"
+    );
     assert_eq!(order(LinkWalk::new(Repeats::SkipQueued)).unwrap(), "abecdf");
 }
 
 #[test]
 fn the_limit_counts_queued_links() {
     assert!(order(LinkWalk::new(Repeats::SkipQueued).with_limit(3)).is_ok());
-    assert!(matches!(order(LinkWalk::new(Repeats::Visit).with_limit(3)), Err(DagError::TooLarge { count: 4, .. })));
+    assert!(matches!(
+        order(LinkWalk::new(Repeats::Visit).with_limit(3)),
+        Err(DagError::TooLarge { count: 4, .. })
+    ));
 }
 
 #[tokio::test]
@@ -60,7 +68,10 @@ async fn a_search_inspects_a_shared_block_once_and_reports_it_for_every_root() {
 
     let mut search = DagSearch::new(2);
     for (root, expected) in [('a', "fe"), ('x', "f"), ('c', ""), ('e', "e")] {
-        assert_eq!(String::from_iter(search.below(cid(root), inspect).await.unwrap()), expected);
+        assert_eq!(
+            String::from_iter(search.below(cid(root), inspect).await.unwrap()),
+            expected
+        );
     }
     assert_eq!(*inspected.borrow(), "abdfecx");
 }

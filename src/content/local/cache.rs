@@ -38,7 +38,12 @@ pub(crate) struct FileCache {
 
 impl FileCache {
     /// Looks up the files of a scan of `paths`.
-    pub fn load(folder: Option<&Path>, paths: &[PathBuf], options: &AddOptions, scan: &Scan) -> FileCache {
+    pub fn load(
+        folder: Option<&Path>,
+        paths: &[PathBuf],
+        options: &AddOptions,
+        scan: &Scan,
+    ) -> FileCache {
         let path = folder.map(|folder| folder.join(file_name(paths, options)));
         let stored = path.as_ref().and_then(|path| fs::read(path).ok());
 
@@ -56,10 +61,18 @@ impl FileCache {
 
     fn encode(&self, scan: &Scan) -> Vec<u8> {
         let mut out = Vec::new();
-        put_field(&mut out, &self.root.map(|root| root.to_bytes()).unwrap_or_default());
+        put_field(
+            &mut out,
+            &self.root.map(|root| root.to_bytes()).unwrap_or_default(),
+        );
 
         for (file, hashed) in scan.files.iter().zip(&self.known) {
-            let Some(hashed) = hashed.as_ref().filter(|_| file.stamp.is_settled(scan.began_ms)) else { continue };
+            let Some(hashed) = hashed
+                .as_ref()
+                .filter(|_| file.stamp.is_settled(scan.began_ms))
+            else {
+                continue;
+            };
             put_field(&mut out, &file.name);
             out.put_u64(file.stamp.size);
             out.put_u64(file.stamp.inode);
@@ -77,8 +90,17 @@ impl FileCache {
 }
 
 fn file_name(paths: &[PathBuf], options: &AddOptions) -> String {
-    let AddOptions { params, preserve_mode, preserve_mtime, set, .. } = options;
-    let paths: Vec<_> = paths.iter().map(|path| path.canonicalize().unwrap_or_else(|_| path.clone())).collect();
+    let AddOptions {
+        params,
+        preserve_mode,
+        preserve_mtime,
+        set,
+        ..
+    } = options;
+    let paths: Vec<_> = paths
+        .iter()
+        .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
+        .collect();
 
     let key = format!("{FORMAT} {paths:?} {params:?} {preserve_mode} {preserve_mtime} {set:?}");
     data_encoding::HEXLOWER.encode(&Sha256::digest(key.as_bytes())[..16])
@@ -92,7 +114,12 @@ fn decode(bytes: &Bytes, scan: &Scan) -> Option<(Option<Cid>, Vec<Option<Hashed>
     }
 
     let root = cid::from_bytes(field(&mut rest)?).ok();
-    let positions: HashMap<&[u8], usize> = scan.files.iter().map(|file| &file.name[..]).zip(0..).collect();
+    let positions: HashMap<&[u8], usize> = scan
+        .files
+        .iter()
+        .map(|file| &file.name[..])
+        .zip(0..)
+        .collect();
     let mut known = vec![None; scan.files.len()];
 
     while !rest.is_empty() {
@@ -109,7 +136,10 @@ fn decode(bytes: &Bytes, scan: &Scan) -> Option<(Option<Cid>, Vec<Option<Hashed>
             leaves: bytes.slice_ref(field(&mut rest)?),
         };
 
-        if let Some(&at) = positions.get(name).filter(|at| scan.files[**at].stamp == stamp) {
+        if let Some(&at) = positions
+            .get(name)
+            .filter(|at| scan.files[**at].stamp == stamp)
+        {
             known[at] = Some(hashed);
         }
     }
@@ -129,7 +159,10 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 /// Not synced: the checksum finds what a crash has torn.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)?;
 
     let mut file = tempfile::NamedTempFile::new_in(folder)?;
     file.write_all(bytes)?;
@@ -142,7 +175,9 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 fn trim(folder: &Path, kept: &Path) -> io::Result<()> {
     let entries = folder.read_dir()?.flatten();
-    let mut files: Vec<_> = entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?))).collect();
+    let mut files: Vec<_> = entries
+        .filter_map(|entry| Some((entry.path(), entry.metadata().ok()?)))
+        .collect();
     files.sort_by_key(|(path, meta)| Reverse((path == kept, meta.mtime(), meta.mtime_nsec())));
 
     let mut bytes = 0;

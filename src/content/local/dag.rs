@@ -48,8 +48,19 @@ pub(crate) struct LocalDag {
 
 impl LocalDag {
     /// Builds the folders. The cache must know every file.
-    pub fn build(scan: Scan, cache: FileCache, options: AddOptions) -> Result<LocalDag, ContentError> {
-        let mut dag = LocalDag { root: Cid::default(), tsize: 0, scan, cache, options, sources: CidMap::default() };
+    pub fn build(
+        scan: Scan,
+        cache: FileCache,
+        options: AddOptions,
+    ) -> Result<LocalDag, ContentError> {
+        let mut dag = LocalDag {
+            root: Cid::default(),
+            tsize: 0,
+            scan,
+            cache,
+            options,
+            sources: CidMap::default(),
+        };
 
         let top = dag.add_items()?;
         (dag.root, dag.tsize) = match top.entries.last() {
@@ -78,7 +89,11 @@ impl LocalDag {
             if file.leaves.is_empty() && seen.insert(&file.cid) {
                 bytes += file.tsize;
             }
-            bytes += file.each_leaf().filter(|leaf| seen.insert(&leaf.cid)).map(|leaf| leaf.tsize).sum::<u64>();
+            bytes += file
+                .each_leaf()
+                .filter(|leaf| seen.insert(&leaf.cid))
+                .map(|leaf| leaf.tsize)
+                .sum::<u64>();
         }
         bytes
     }
@@ -91,11 +106,15 @@ impl LocalDag {
             Some(Source::Leaf { file, offset, size }) => {
                 let file = &self.scan.files[file];
                 let block = file.leaf(&self.options, offset, size)?;
-                if block.cid() == cid { Ok(block.into_data()) } else { Err(file.changed()) }
+                if block.cid() == cid {
+                    Ok(block.into_data())
+                } else {
+                    Err(file.changed())
+                }
             }
-            None => {
-                Err(ContentError::Internal { what: format!("the node asks for {cid}, which is not in the upload") })
-            }
+            None => Err(ContentError::Internal {
+                what: format!("the node asks for {cid}, which is not in the upload"),
+            }),
         }
     }
 
@@ -119,11 +138,23 @@ impl LocalDag {
         let mut tree = TreeBuilder::new(self.options.params.clone())?;
         let mut offset = 0;
         for leaf in hashed.each_leaf() {
-            self.sources.insert(&leaf.cid, Source::Leaf { file: at, offset, size: leaf.size });
+            self.sources.insert(
+                &leaf.cid,
+                Source::Leaf {
+                    file: at,
+                    offset,
+                    size: leaf.size,
+                },
+            );
             offset += leaf.size;
-            tree.push(leaf)?.into_iter().for_each(|node| self.keep(node));
+            tree.push(leaf)?
+                .into_iter()
+                .for_each(|node| self.keep(node));
         }
-        tree.finish(&attributes)?.0.into_iter().for_each(|node| self.keep(node));
+        tree.finish(&attributes)?
+            .0
+            .into_iter()
+            .for_each(|node| self.keep(node));
 
         match self.sources.get(&hashed.cid) {
             Some(Source::Memory(root)) => Ok(root.clone()),
@@ -140,19 +171,32 @@ impl LocalDag {
             let entry = match item {
                 Item::Dir(found) => {
                     folder.has_folder = true;
-                    above.push(std::mem::replace(&mut folder, OpenFolder { found, ..OpenFolder::default() }));
+                    above.push(std::mem::replace(
+                        &mut folder,
+                        OpenFolder {
+                            found,
+                            ..OpenFolder::default()
+                        },
+                    ));
                     continue;
                 }
                 Item::DirEnd(path) => {
                     let ended = std::mem::replace(&mut folder, above.pop().unwrap_or_default());
                     let is_root = above.is_empty() && !self.options.wrap;
-                    if ended.entries.is_empty() && !ended.has_folder && !is_root && !self.options.empty_dirs {
+                    if ended.entries.is_empty()
+                        && !ended.has_folder
+                        && !is_root
+                        && !self.options.empty_dirs
+                    {
                         continue;
                     }
                     entry(&path, self.add_folder(ended)?)?
                 }
                 Item::Symlink(path, found, target) => {
-                    let attributes = Attributes { mode: None, ..self.options.attributes(&found) };
+                    let attributes = Attributes {
+                        mode: None,
+                        ..self.options.attributes(&found)
+                    };
                     let node = symlink(&self.options.params, &target, &attributes)?;
                     let link = (*node.block.cid(), node.block.data().len() as u64);
                     self.keep(node);
@@ -172,11 +216,20 @@ impl LocalDag {
     fn add_folder(&mut self, folder: OpenFolder) -> Result<(Cid, u64), ContentError> {
         let params = self.options.params.clone();
         let attributes = self.options.attributes(&folder.found);
-        let sizes = folder.entries.iter().map(|entry| params.entry_bytes(&entry.name, &entry.cid, entry.tsize));
+        let sizes = folder
+            .entries
+            .iter()
+            .map(|entry| params.entry_bytes(&entry.name, &entry.cid, entry.tsize));
 
-        if params.must_shard(params.directory_bytes(&attributes) + sizes.sum::<u64>(), folder.entries.len()) {
+        if params.must_shard(
+            params.directory_bytes(&attributes) + sizes.sum::<u64>(),
+            folder.entries.len(),
+        ) {
             let mut sharded = HamtBuilder::new().with_attributes(attributes);
-            folder.entries.into_iter().try_for_each(|entry| sharded.add(entry.name, entry.cid, entry.tsize))?;
+            folder
+                .entries
+                .into_iter()
+                .try_for_each(|entry| sharded.add(entry.name, entry.cid, entry.tsize))?;
             return Ok(sharded.build(&params, &mut |shard| {
                 self.keep(shard);
                 Ok(())
@@ -184,7 +237,10 @@ impl LocalDag {
         }
 
         let mut plain = DirBuilder::new().with_attributes(attributes);
-        folder.entries.into_iter().try_for_each(|entry| plain.add(entry.name, entry.cid, entry.tsize))?;
+        folder
+            .entries
+            .into_iter()
+            .try_for_each(|entry| plain.add(entry.name, entry.cid, entry.tsize))?;
         let (node, tsize) = plain.build(&params)?;
         let cid = *node.block.cid();
         self.keep(node);
@@ -192,16 +248,25 @@ impl LocalDag {
     }
 
     fn keep(&mut self, node: LinkedBlock) {
-        self.sources.insert(node.block.cid(), Source::Memory(node.block.data().clone()));
+        self.sources
+            .insert(node.block.cid(), Source::Memory(node.block.data().clone()));
     }
 
     fn hashed(&self, at: usize) -> Result<&Hashed, ContentError> {
-        self.cache.known[at].as_ref().ok_or_else(|| ContentError::Internal { what: "a file was not hashed".into() })
+        self.cache.known[at]
+            .as_ref()
+            .ok_or_else(|| ContentError::Internal {
+                what: "a file was not hashed".into(),
+            })
     }
 }
 
 fn entry(path: &[u8], (cid, tsize): (Cid, u64)) -> Result<DirEntry, ContentError> {
     let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or(path);
     check_name(name)?;
-    Ok(DirEntry { name: name.to_vec(), cid, tsize })
+    Ok(DirEntry {
+        name: name.to_vec(),
+        cid,
+        tsize,
+    })
 }

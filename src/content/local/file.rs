@@ -43,7 +43,11 @@ impl Hashed {
         std::iter::from_fn(move || {
             let size = rest.try_get_u32().ok()?.into();
             let tsize = rest.try_get_u32().ok()?.into();
-            Some(FileRoot { cid: cid::read(&mut rest).ok()?, tsize, size })
+            Some(FileRoot {
+                cid: cid::read(&mut rest).ok()?,
+                tsize,
+                size,
+            })
         })
     }
 }
@@ -55,14 +59,25 @@ pub(crate) fn hash_missing(
     options: &AddOptions,
     on_read: &(impl Fn(u64) -> Result<(), ContentError> + Sync),
 ) -> Result<(), ContentError> {
-    let gaps: Vec<_> = scan.files.iter().zip(known).filter(|(_, place)| place.is_none()).collect();
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS).min(gaps.len());
+    let gaps: Vec<_> = scan
+        .files
+        .iter()
+        .zip(known)
+        .filter(|(_, place)| place.is_none())
+        .collect();
+    let threads = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(MAX_THREADS)
+        .min(gaps.len());
 
     let gaps = Mutex::new(gaps.into_iter());
     let failure = std::sync::OnceLock::new();
     let work = || {
         while failure.get().is_none() {
-            let Some((file, place)) = gaps.lock().unwrap_or_else(PoisonError::into_inner).next() else { return };
+            let Some((file, place)) = gaps.lock().unwrap_or_else(PoisonError::into_inner).next()
+            else {
+                return;
+            };
             match file.hash(options, on_read) {
                 Ok((hashed, _)) => *place = Some(hashed),
                 Err(error) => drop(failure.set(error)),
@@ -82,7 +97,11 @@ pub(crate) fn hash_missing(
 
 impl LocalFile {
     /// Reads the whole file. Also returns its block, if it is a single leaf.
-    pub(super) fn hash(&self, options: &AddOptions, on_read: OnRead) -> Result<(Hashed, Option<Block>), ContentError> {
+    pub(super) fn hash(
+        &self,
+        options: &AddOptions,
+        on_read: OnRead,
+    ) -> Result<(Hashed, Option<Block>), ContentError> {
         let params = &options.params;
         let attributes = options.file_attributes(&self.found);
         let is_balanced = params.layout == Layout::Balanced;
@@ -105,10 +124,18 @@ impl LocalFile {
         })?;
 
         let (block, root) = match only_chunk {
-            Some(chunk) => leaf_with(params, chunk, &attributes).map(|(leaf, root)| (Some(leaf.block), root))?,
+            Some(chunk) => leaf_with(params, chunk, &attributes)
+                .map(|(leaf, root)| (Some(leaf.block), root))?,
             None => (None, tree.finish(&attributes)?.1),
         };
-        Ok((Hashed { cid: root.cid, tsize: root.tsize, leaves: leaves.into() }, block))
+        Ok((
+            Hashed {
+                cid: root.cid,
+                tsize: root.tsize,
+                leaves: leaves.into(),
+            },
+            block,
+        ))
     }
 
     fn each_chunk(
@@ -134,29 +161,53 @@ impl LocalFile {
         }
 
         let has_more = (&file).read(&mut [0]).map_err(|error| self.failed(error))? > 0;
-        if has_more || Stamp::of(&file.metadata().map_err(|error| self.failed(error))?) != self.stamp {
+        if has_more
+            || Stamp::of(&file.metadata().map_err(|error| self.failed(error))?) != self.stamp
+        {
             return Err(self.changed());
         }
         chunker.finish().map_or(Ok(()), each)
     }
 
     /// The leaf of these bytes. The caller compares its CID.
-    pub(super) fn leaf(&self, options: &AddOptions, offset: u64, size: u64) -> Result<Block, ContentError> {
+    pub(super) fn leaf(
+        &self,
+        options: &AddOptions,
+        offset: u64,
+        size: u64,
+    ) -> Result<Block, ContentError> {
         let mut file = self.open()?;
-        file.seek(SeekFrom::Start(offset)).map_err(|error| self.failed(error))?;
-        Ok(leaf_with(&options.params, self.read(&file, size)?, &Attributes::default())?.0.block)
+        file.seek(SeekFrom::Start(offset))
+            .map_err(|error| self.failed(error))?;
+        Ok(leaf_with(
+            &options.params,
+            self.read(&file, size)?,
+            &Attributes::default(),
+        )?
+        .0
+        .block)
     }
 
     fn open(&self) -> Result<File, ContentError> {
         // A pipe may have taken the file's place.
         let flags = OFlags::NONBLOCK.bits() as i32;
-        File::options().read(true).custom_flags(flags).open(&self.path).map_err(|error| self.failed(error))
+        File::options()
+            .read(true)
+            .custom_flags(flags)
+            .open(&self.path)
+            .map_err(|error| self.failed(error))
     }
 
     fn read(&self, file: &File, size: u64) -> Result<Bytes, ContentError> {
         let mut piece = Vec::with_capacity(size as usize);
-        file.take(size).read_to_end(&mut piece).map_err(|error| self.failed(error))?;
-        if piece.len() as u64 == size { Ok(piece.into()) } else { Err(self.changed()) }
+        file.take(size)
+            .read_to_end(&mut piece)
+            .map_err(|error| self.failed(error))?;
+        if piece.len() as u64 == size {
+            Ok(piece.into())
+        } else {
+            Err(self.changed())
+        }
     }
 
     pub(super) fn changed(&self) -> ContentError {

@@ -24,7 +24,8 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     pub fn of(meta: &Metadata) -> Stamp {
-        let in_ns = |seconds: i64, nanos: i64| seconds.saturating_mul(SECOND_NS).saturating_add(nanos);
+        let in_ns =
+            |seconds: i64, nanos: i64| seconds.saturating_mul(SECOND_NS).saturating_add(nanos);
         Stamp {
             size: meta.len(),
             inode: meta.ino(),
@@ -36,7 +37,14 @@ impl Stamp {
     /// Git's rule: a file that was written just before `now_ms` may be written again within the same tick.
     pub(super) fn is_settled(&self, now_ms: u64) -> bool {
         let now_ns = (now_ms as i64).saturating_mul(1_000_000);
-        let is_old = |ns: i64| ns < now_ns - if ns % SECOND_NS == 0 { COARSE_TICK_NS } else { FINE_TICK_NS };
+        let is_old = |ns: i64| {
+            ns < now_ns
+                - if ns % SECOND_NS == 0 {
+                    COARSE_TICK_NS
+                } else {
+                    FINE_TICK_NS
+                }
+        };
 
         // Images and mounts without times give all files the same one.
         self.ctime_ns > SECOND_NS && is_old(self.mtime_ns) && is_old(self.ctime_ns)
@@ -53,7 +61,9 @@ pub(crate) struct LocalFile {
 
 impl LocalFile {
     pub fn is_unchanged(&self) -> bool {
-        self.path.metadata().is_ok_and(|meta| Stamp::of(&meta) == self.stamp)
+        self.path
+            .metadata()
+            .is_ok_and(|meta| Stamp::of(&meta) == self.stamp)
     }
 }
 
@@ -73,7 +83,11 @@ pub(crate) struct Scan {
 
 impl Scan {
     pub fn begin() -> Scan {
-        Scan { files: Vec::new(), items: Vec::new(), began_ms: time::unix_ms() }
+        Scan {
+            files: Vec::new(),
+            items: Vec::new(),
+            began_ms: time::unix_ms(),
+        }
     }
 
     /// Takes the walker's next item. False at its end.
@@ -84,7 +98,12 @@ impl Scan {
             Some(WalkEvent::DirEnd(name)) => Item::DirEnd(name),
             Some(WalkEvent::Symlink(name, found, target)) => Item::Symlink(name, found, target),
             Some(WalkEvent::File(name, found, path, _)) => {
-                self.files.push(LocalFile { name, path, stamp: walker.last_stamp(), found });
+                self.files.push(LocalFile {
+                    name,
+                    path,
+                    stamp: walker.last_stamp(),
+                    found,
+                });
                 Item::File(self.files.len() - 1)
             }
         };
@@ -94,12 +113,18 @@ impl Scan {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.stamp.size).fold(0, u64::saturating_add)
+        self.files
+            .iter()
+            .map(|file| file.stamp.size)
+            .fold(0, u64::saturating_add)
     }
 
     /// The number of files and symbolic links.
     pub fn count(&self) -> u64 {
-        self.items.iter().filter(|item| matches!(item, Item::File(_) | Item::Symlink(..))).count() as u64
+        self.items
+            .iter()
+            .filter(|item| matches!(item, Item::File(_) | Item::Symlink(..)))
+            .count() as u64
     }
 }
 
@@ -117,7 +142,11 @@ mod tests {
             (6_000, 6_000, true),
             (0, 0, false),
         ] {
-            let stamp = Stamp { mtime_ns: mtime_ms * 1_000_000, ctime_ns: ctime_ms * 1_000_000, ..Stamp::default() };
+            let stamp = Stamp {
+                mtime_ns: mtime_ms * 1_000_000,
+                ctime_ns: ctime_ms * 1_000_000,
+                ..Stamp::default()
+            };
             assert_eq!(stamp.is_settled(10_000), is_settled, "{stamp:?}");
         }
     }

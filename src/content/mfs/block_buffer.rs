@@ -22,7 +22,11 @@ pub(super) struct BlockBuffer {
 
 impl BlockBuffer {
     pub(super) fn new(source: BlockSource) -> Self {
-        BlockBuffer { source, buffered: HashMap::new(), bytes: 0 }
+        BlockBuffer {
+            source,
+            buffered: HashMap::new(),
+            bytes: 0,
+        }
     }
 
     /// Adds a block.
@@ -32,7 +36,11 @@ impl BlockBuffer {
         if self.buffered.insert(*block.block.cid(), block).is_none() {
             self.bytes += bytes;
         }
-        if self.bytes >= BATCH_BYTES { self.flush().await } else { Ok(()) }
+        if self.bytes >= BATCH_BYTES {
+            self.flush().await
+        } else {
+            Ok(())
+        }
     }
 
     /// A block's bytes from the buffer, the store or the network.
@@ -50,6 +58,10 @@ impl BlockBuffer {
     pub(super) async fn flush(&mut self) -> Result<(), ContentError> {
         self.bytes = 0;
         let buffered = std::mem::take(&mut self.buffered);
-        Ok(self.source.blocks.put(buffered.into_values().collect()).await?)
+        Ok(self
+            .source
+            .blocks
+            .put(buffered.into_values().collect())
+            .await?)
     }
 }

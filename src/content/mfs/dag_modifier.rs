@@ -88,7 +88,9 @@ impl Leaves {
 
     /// A cached subtree of zeros of this depth, which replaces as many leaves.
     fn take_cached(&mut self, depth: i64) -> Option<Child> {
-        let Leaves::Zeros { count, whole, .. } = self else { return None };
+        let Leaves::Zeros { count, whole, .. } = self else {
+            return None;
+        };
         let (child, leaves) = whole.get(&depth)?;
         *count = count.checked_sub(*leaves)?;
         Some(*child)
@@ -111,7 +113,15 @@ impl<'a> DagModifier<'a> {
     pub(super) fn new(batch: &'a mut BlockBuffer, root: FsNode, raw_leaves: Option<bool>) -> Self {
         let params = root.params.clone();
         let raw_leaves = raw_leaves.unwrap_or(params.cid_version > 0);
-        DagModifier { batch, root, params, raw_leaves, at: 0, buffer: BytesMut::new(), touched: false }
+        DagModifier {
+            batch,
+            root,
+            params,
+            raw_leaves,
+            at: 0,
+            buffer: BytesMut::new(),
+            touched: false,
+        }
     }
 
     /// Truncates the file to 0 bytes.
@@ -129,16 +139,29 @@ impl<'a> DagModifier<'a> {
         let size = self.root.size();
         if let Some(gap) = offset.checked_sub(size).filter(|gap| *gap > 0) {
             if gap > MAX_GAP_BYTES {
-                return Err(MfsError::Gap { offset, gap, limit: MAX_GAP_BYTES }.into());
+                return Err(MfsError::Gap {
+                    offset,
+                    gap,
+                    limit: MAX_GAP_BYTES,
+                }
+                .into());
             }
             self.touched = true;
             let zeros = Bytes::from_static(&[0; ZEROS_BYTES as usize]);
             let rest = (gap % ZEROS_BYTES) as usize;
-            let made = self.leaves(vec![zeros.clone(), zeros.slice(..rest)]).await?;
+            let made = self
+                .leaves(vec![zeros.clone(), zeros.slice(..rest)])
+                .await?;
             if let (Some(leaf), Some(last)) = (made.front(), made.back()) {
                 let last = (rest > 0).then(|| Box::new(*last));
                 let (leaf, count) = (Box::new(*leaf), gap / ZEROS_BYTES);
-                self.append(Leaves::Zeros { leaf, count, last, whole: HashMap::new() }).await?;
+                self.append(Leaves::Zeros {
+                    leaf,
+                    count,
+                    last,
+                    whole: HashMap::new(),
+                })
+                .await?;
             }
         }
         self.at = offset;
@@ -149,7 +172,8 @@ impl<'a> DagModifier<'a> {
     pub(super) async fn write(&mut self, mut bytes: Bytes) -> Result<(), ContentError> {
         while !bytes.is_empty() {
             let free = BUFFER_BYTES - self.buffer.len();
-            self.buffer.extend_from_slice(&bytes.split_to(free.min(bytes.len())));
+            self.buffer
+                .extend_from_slice(&bytes.split_to(free.min(bytes.len())));
             if self.buffer.len() == BUFFER_BYTES {
                 self.flush().await?;
             }
@@ -159,7 +183,10 @@ impl<'a> DagModifier<'a> {
 
     /// Flushes the buffer and returns the file's root block. Sets `attributes` if given; otherwise a changed file with
     /// a modification time gets the current time.
-    pub(super) async fn finish(mut self, attributes: Option<Attributes>) -> Result<LinkedBlock, ContentError> {
+    pub(super) async fn finish(
+        mut self,
+        attributes: Option<Attributes>,
+    ) -> Result<LinkedBlock, ContentError> {
         self.flush().await?;
         let mut own = attributes.unwrap_or(self.root.attributes());
         if self.touched && attributes.is_none() && own.mtime.is_some() {
@@ -177,7 +204,10 @@ impl<'a> DagModifier<'a> {
             && message.data.as_ref().is_none_or(Bytes::is_empty)
         {
             let block = Block::verify(only.cid, self.batch.get(&only.cid).await?)?;
-            return Ok(LinkedBlock { block, links: Vec::new() });
+            return Ok(LinkedBlock {
+                block,
+                links: Vec::new(),
+            });
         }
         Ok(self.root.encode()?.0)
     }
@@ -185,7 +215,15 @@ impl<'a> DagModifier<'a> {
     async fn node(&self, cid: &Cid) -> Result<FsNode, ContentError> {
         let node = FsNode::decode(cid, &self.batch.get(cid).await?)?;
         let found = node.kind().as_str();
-        if node.is_file() { Ok(node) } else { Err(DagError::NotAFile { cid: Box::new(*cid), found }.into()) }
+        if node.is_file() {
+            Ok(node)
+        } else {
+            Err(DagError::NotAFile {
+                cid: Box::new(*cid),
+                found,
+            }
+            .into())
+        }
     }
 
     /// Writes the buffer: overwrites existing bytes, then appends the rest.
@@ -222,10 +260,17 @@ impl<'a> DagModifier<'a> {
             let params = params.clone();
             async move {
                 let hashed = crate::base::spawn_blocking(move || leaf(&params, raw, chunk));
-                hashed.await.map_err(ContentError::joined)?.map_err(ContentError::from)
+                hashed
+                    .await
+                    .map_err(ContentError::joined)?
+                    .map_err(ContentError::from)
             }
         };
-        let made: Vec<(LinkedBlock, Child)> = stream::iter(chunks).map(hash).buffered(4).try_collect().await?;
+        let made: Vec<(LinkedBlock, Child)> = stream::iter(chunks)
+            .map(hash)
+            .buffered(4)
+            .try_collect()
+            .await?;
         let mut out = VecDeque::with_capacity(made.len());
         for (block, child) in made {
             self.batch.put(block).await?;
@@ -265,9 +310,15 @@ impl<'a> DagModifier<'a> {
                     let mut below = self.node(&link.cid).await?;
                     if below.size() != *size {
                         let (cid, declared, actual) = (Box::new(link.cid), *size, below.size());
-                        return Err(DagError::SizeMismatch { cid, declared, actual }.into());
+                        return Err(DagError::SizeMismatch {
+                            cid,
+                            declared,
+                            actual,
+                        }
+                        .into());
                     }
-                    self.overwrite(&mut below, offset - start, data, depth + 1).await?;
+                    self.overwrite(&mut below, offset - start, data, depth + 1)
+                        .await?;
                     let (block, _) = below.encode()?;
                     link.cid = *block.block.cid();
                     self.batch.put(block).await?;
@@ -280,11 +331,20 @@ impl<'a> DagModifier<'a> {
     }
 
     /// Truncates a file to 0 bytes as boxo does: keeps the first non-empty leaf, emptied.
-    fn truncate_node<'b>(&'b mut self, node: FsNode, depth: usize) -> BoxFuture<'b, Result<FsNode, ContentError>> {
+    fn truncate_node<'b>(
+        &'b mut self,
+        node: FsNode,
+        depth: usize,
+    ) -> BoxFuture<'b, Result<FsNode, ContentError>> {
         Box::pin(async move {
             check_depth(depth)?;
             let (mut message, mut links) = match node.body {
-                Body::Raw(_) => return Ok(FsNode { body: Body::Raw(Bytes::new()), ..node }),
+                Body::Raw(_) => {
+                    return Ok(FsNode {
+                        body: Body::Raw(Bytes::new()),
+                        ..node
+                    });
+                }
                 Body::Pb { message, links } => (message, links),
             };
             message.data = message.data.map(|_| Bytes::new());
@@ -293,7 +353,13 @@ impl<'a> DagModifier<'a> {
                 // As in boxo, such a node is rewritten with default parameters.
                 return Ok(FsNode::new(ImportParams::default(), message, links));
             }
-            links.truncate(1 + message.blocksizes.iter().position(|size| *size > 0).unwrap_or(0));
+            links.truncate(
+                1 + message
+                    .blocksizes
+                    .iter()
+                    .position(|size| *size > 0)
+                    .unwrap_or(0),
+            );
             if let Some(last) = links.last_mut() {
                 let below = self.node(&last.cid).await?;
                 let (block, tsize) = self.truncate_node(below, depth + 1).await?.encode()?;
@@ -312,8 +378,16 @@ impl<'a> DagModifier<'a> {
                 let mut inner = Inner::of(self.root.params.clone(), message, links);
                 // Kubo skips the data of a node that has links, so the data becomes the first leaf.
                 if let Some(data) = inner.message.data.take_if(|data| !data.is_empty()) {
-                    let (block, Child { cid, tsize, size }) = leaf(&self.params, self.raw_leaves, data)?;
-                    inner.links.insert(0, PbLink { cid, name: Vec::new(), tsize });
+                    let (block, Child { cid, tsize, size }) =
+                        leaf(&self.params, self.raw_leaves, data)?;
+                    inner.links.insert(
+                        0,
+                        PbLink {
+                            cid,
+                            name: Vec::new(),
+                            tsize,
+                        },
+                    );
                     inner.message.blocksizes.insert(0, size);
                     self.batch.put(block).await?;
                 }
@@ -323,8 +397,17 @@ impl<'a> DagModifier<'a> {
                 // A raw block cannot grow; it becomes the first leaf.
                 let (size, block) = (bytes.len() as u64, self.root.params.raw_block(bytes)?);
                 let mut inner = Inner::new(&self.params);
-                inner.add(Child { cid: *block.cid(), tsize: size, size });
-                self.batch.put(LinkedBlock { block, links: Vec::new() }).await?;
+                inner.add(Child {
+                    cid: *block.cid(),
+                    tsize: size,
+                    size,
+                });
+                self.batch
+                    .put(LinkedBlock {
+                        block,
+                        links: Vec::new(),
+                    })
+                    .await?;
                 inner
             }
         };
@@ -369,7 +452,11 @@ impl<'a> DagModifier<'a> {
     }
 
     /// Builds a new subtree.
-    fn subtree<'b>(&'b mut self, depth: i64, leaves: &'b mut Leaves) -> BoxFuture<'b, Result<Child, ContentError>> {
+    fn subtree<'b>(
+        &'b mut self,
+        depth: i64,
+        leaves: &'b mut Leaves,
+    ) -> BoxFuture<'b, Result<Child, ContentError>> {
         Box::pin(async move {
             if let Some(child) = leaves.take_cached(depth) {
                 return Ok(child);
@@ -380,7 +467,12 @@ impl<'a> DagModifier<'a> {
             self.subtrees(&mut node, 1, depth, leaves).await?;
             let child = self.store_node(node).await?;
             // The subtree is complete if leaves remain.
-            if let Leaves::Zeros { count: left @ 1.., whole, .. } = leaves {
+            if let Leaves::Zeros {
+                count: left @ 1..,
+                whole,
+                ..
+            } = leaves
+            {
                 whole.insert(depth, (child, before - *left));
             }
             Ok(child)
@@ -390,7 +482,11 @@ impl<'a> DagModifier<'a> {
     async fn store_node(&mut self, node: Inner) -> Result<Child, ContentError> {
         let node = FsNode::new(node.params, node.message, node.links);
         let (block, tsize) = node.encode()?;
-        let child = Child { cid: *block.block.cid(), tsize, size: node.size() };
+        let child = Child {
+            cid: *block.block.cid(),
+            tsize,
+            size: node.size(),
+        };
         self.batch.put(block).await?;
         Ok(child)
     }
@@ -415,7 +511,8 @@ impl<'a> DagModifier<'a> {
                     && message.data.as_ref().is_none_or(Bytes::is_empty)
                 {
                     let mut below = Inner::of(params, message, links);
-                    self.fill_below(&mut below, depth - 1, leaves, level + 1).await?;
+                    self.fill_below(&mut below, depth - 1, leaves, level + 1)
+                        .await?;
                     node.remove_last();
                     let child = self.store_node(below).await?;
                     node.add(child);
@@ -469,18 +566,35 @@ impl Inner {
     fn new(params: &ImportParams) -> Self {
         let mut message = UnixFs::new(DataType::File);
         message.filesize = Some(0);
-        Inner { params: params.clone(), message, links: Vec::new() }
+        Inner {
+            params: params.clone(),
+            message,
+            links: Vec::new(),
+        }
     }
 
     fn of(params: ImportParams, mut message: UnixFs, links: Vec<PbLink>) -> Self {
         message.filesize = Some(message.size());
-        Inner { params, message, links }
+        Inner {
+            params,
+            message,
+            links,
+        }
     }
 
     fn add(&mut self, child: Child) {
-        self.links.push(PbLink { cid: child.cid, name: Vec::new(), tsize: child.tsize });
+        self.links.push(PbLink {
+            cid: child.cid,
+            name: Vec::new(),
+            tsize: child.tsize,
+        });
         self.message.blocksizes.push(child.size);
-        self.message.filesize = Some(self.message.filesize.unwrap_or(0).saturating_add(child.size));
+        self.message.filesize = Some(
+            self.message
+                .filesize
+                .unwrap_or(0)
+                .saturating_add(child.size),
+        );
     }
 
     fn remove_last(&mut self) {
@@ -509,7 +623,11 @@ impl Inner {
 fn check_depth(depth: usize) -> Result<(), DagError> {
     let limit = MAX_DEPTH as u64;
     if depth > MAX_DEPTH {
-        Err(DagError::TooLarge { what: "levels of a file", count: depth as u64, limit })
+        Err(DagError::TooLarge {
+            what: "levels of a file",
+            count: depth as u64,
+            limit,
+        })
     } else {
         Ok(())
     }
@@ -519,13 +637,23 @@ fn check_depth(depth: usize) -> Result<(), DagError> {
 fn leaf(params: &ImportParams, raw: bool, chunk: Bytes) -> Result<(LinkedBlock, Child), DagError> {
     let size = chunk.len() as u64;
     let (block, tsize) = if raw {
-        (LinkedBlock { block: params.raw_block(chunk)?, links: Vec::new() }, size)
+        (
+            LinkedBlock {
+                block: params.raw_block(chunk)?,
+                links: Vec::new(),
+            },
+            size,
+        )
     } else {
         let mut message = UnixFs::new(DataType::Raw);
         (message.data, message.filesize) = (Some(chunk), Some(size));
         FsNode::new(params.clone(), message, Vec::new()).encode()?
     };
-    let child = Child { cid: *block.block.cid(), tsize, size };
+    let child = Child {
+        cid: *block.block.cid(),
+        tsize,
+        size,
+    };
     Ok((block, child))
 }
 

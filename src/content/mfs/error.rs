@@ -3,7 +3,8 @@
 use super::path::shown;
 use crate::base::{Cid, HasKind, Kind, cid};
 
-const FORCE_HINT: &str = "to copy into a directory, end its path with '/'; 'files cp --force' replaces a file";
+const FORCE_HINT: &str =
+    "to copy into a directory, end its path with '/'; 'files cp --force' replaces a file";
 
 /// Why an operation on the files tree was refused. The tree is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -80,7 +81,9 @@ pub enum MfsError {
         size: u64,
     },
     /// The gap between the file's end and the write offset is too large.
-    #[error("the offset {offset} is {gap} bytes past the file's end; at most {limit} are filled with zeros")]
+    #[error(
+        "the offset {offset} is {gap} bytes past the file's end; at most {limit} are filled with zeros"
+    )]
     Gap {
         /// The write offset.
         offset: u64,
@@ -90,7 +93,9 @@ pub enum MfsError {
         limit: u64,
     },
     /// Another change replaced the file during the write.
-    #[error("{path} was replaced, moved or removed while it was written; nothing was changed, write again")]
+    #[error(
+        "{path} was replaced, moved or removed while it was written; nothing was changed, write again"
+    )]
     Changed {
         /// Which.
         path: String,
@@ -108,12 +113,17 @@ pub enum MfsError {
 impl MfsError {
     /// The error for a missing path; `hint` applies unless the path is a content path.
     pub(super) fn missing(names: &[String], hint: &'static str) -> MfsError {
-        MfsError::NotFound { path: shown(names), hint: Self::content_hint(names).unwrap_or(hint) }
+        MfsError::NotFound {
+            path: shown(names),
+            hint: Self::content_hint(names).unwrap_or(hint),
+        }
     }
 
     /// The hint for a content path (`/ipfs/CID`) where a path of the files tree is needed.
     pub(super) fn content_hint(names: &[String]) -> Option<&'static str> {
-        let [first, root, ..] = names else { return None };
+        let [first, root, ..] = names else {
+            return None;
+        };
         (first == "ipfs" && cid::parse(root).is_ok()).then_some(
             "; /ipfs/CID names content and no place in the files tree: 'files cp' puts it there, 'ls' and 'cat' read it as it is",
         )

@@ -108,7 +108,9 @@ struct Transaction {
 impl Content {
     /// The files tree.
     pub fn files(&self) -> Mfs {
-        Mfs { content: self.clone() }
+        Mfs {
+            content: self.clone(),
+        }
     }
 }
 
@@ -123,24 +125,40 @@ impl Mfs {
     }
 
     fn roots(&self) -> Result<Roots, ContentError> {
-        let mut roots = self.state().roots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut roots = self
+            .state()
+            .roots
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(roots) = *roots {
             return Ok(roots);
         }
         let durable = self.content.repo.files_root()?;
         let current = durable.unwrap_or(*empty_dir().cid());
-        Ok(*roots.insert(Roots { current, durable, unflushed: 0 }))
+        Ok(*roots.insert(Roots {
+            current,
+            durable,
+            unflushed: 0,
+        }))
     }
 
     /// A consistent view of the current tree.
     fn view(&self) -> Result<WorkingTree, ContentError> {
         let root = self.root()?;
-        Ok(WorkingTree::new(self.content.source(root), ImportParams::default(), root))
+        Ok(WorkingTree::new(
+            self.content.source(root),
+            ImportParams::default(),
+            root,
+        ))
     }
 
     /// Commits the change that `edit` makes. If it needs a block that is not stored, it is rehearsed without the lock, which
     /// fetches its blocks, and begins again.
-    async fn change<T, F>(&self, flush: bool, edit: impl Fn(Transaction) -> F) -> Result<T, ContentError>
+    async fn change<T, F>(
+        &self,
+        flush: bool,
+        edit: impl Fn(Transaction) -> F,
+    ) -> Result<T, ContentError>
     where
         F: Future<Output = Result<(Transaction, T), ContentError>>,
     {
@@ -171,7 +189,10 @@ impl Mfs {
             }
             _rehearsal = Some(edit(self.transaction(flush, None)?).await?);
         }
-        Err(MfsError::Changed { path: "a directory of the path".into() }.into())
+        Err(MfsError::Changed {
+            path: "a directory of the path".into(),
+        }
+        .into())
     }
 
     /// Waits for the lock and begins a change, which reads stored blocks only.
@@ -180,23 +201,53 @@ impl Mfs {
         self.transaction(flush, Some(lock))
     }
 
-    fn transaction(&self, flush: bool, lock: Option<OwnedMutexGuard<()>>) -> Result<Transaction, ContentError> {
+    fn transaction(
+        &self,
+        flush: bool,
+        lock: Option<OwnedMutexGuard<()>>,
+    ) -> Result<Transaction, ContentError> {
         let roots = self.roots()?;
         if !flush && roots.unflushed >= MAX_UNFLUSHED {
-            return Err(MfsError::Unflushed { limit: MAX_UNFLUSHED }.into());
+            return Err(MfsError::Unflushed {
+                limit: MAX_UNFLUSHED,
+            }
+            .into());
         }
         let source = self.content.source(roots.current);
-        let source = if lock.is_some() { source.offline() } else { source };
+        let source = if lock.is_some() {
+            source.offline()
+        } else {
+            source
+        };
         let mut tree = WorkingTree::new(source, ImportParams::default(), roots.current);
-        let measured = self.state().measured.lock().unwrap_or_else(PoisonError::into_inner);
-        tree.measured.extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
+        let measured = self
+            .state()
+            .measured
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        tree.measured
+            .extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
         drop(measured);
-        Ok(Transaction { tree, roots, flush, removes: false, lock, adding: self.content.repo.blocks().adding() })
+        Ok(Transaction {
+            tree,
+            roots,
+            flush,
+            removes: false,
+            lock,
+            adding: self.content.repo.blocks().adding(),
+        })
     }
 
     /// Stores the blocks of a change and updates the root: in memory, or durably when it is flushed.
     async fn commit(&self, tx: Transaction) -> Result<Cid, ContentError> {
-        let Transaction { mut tree, roots, flush, removes, lock, adding } = tx;
+        let Transaction {
+            mut tree,
+            roots,
+            flush,
+            removes,
+            lock,
+            adding,
+        } = tx;
         let root = tree.root();
         let measured = std::mem::take(&mut tree.measured);
         let blocks = self.content.repo.blocks();
@@ -207,19 +258,30 @@ impl Mfs {
         }
         let state = self.state().clone();
         {
-            let mut known = state.measured.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = state
+                .measured
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             for (cid, bytes) in measured {
                 known.put(cid, bytes);
             }
         }
         if !flush {
             let unflushed = roots.unflushed + u32::from(root != roots.current);
-            state.set(Roots { current: root, unflushed, ..roots });
+            state.set(Roots {
+                current: root,
+                unflushed,
+                ..roots
+            });
             self.content.protect(root).await?;
             return Ok(root);
         }
         if roots.durable == Some(root) {
-            state.set(Roots { current: root, unflushed: 0, ..roots });
+            state.set(Roots {
+                current: root,
+                unflushed: 0,
+                ..roots
+            });
             self.content.protect(root).await?;
             return Ok(root);
         }
@@ -229,9 +291,17 @@ impl Mfs {
         let content = self.content.clone();
         let tasks = state.tasks.clone();
         tasks.spawn_graceful("files root", async move {
-            let mut moved = content.repo.set_files_root(root).await.map_err(ContentError::from);
+            let mut moved = content
+                .repo
+                .set_files_root(root)
+                .await
+                .map_err(ContentError::from);
             if moved.is_ok() {
-                state.set(Roots { current: root, durable: Some(root), unflushed: 0 });
+                state.set(Roots {
+                    current: root,
+                    durable: Some(root),
+                    unflushed: 0,
+                });
                 moved = content.protect(root).await;
             }
             drop((lock, adding));
@@ -245,8 +315,12 @@ impl Mfs {
 
     /// Makes unflushed changes durable, if there are any.
     pub async fn settle(&self) -> Result<(), ContentError> {
-        let waiting =
-            self.state().roots.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|r| r.unflushed > 0);
+        let waiting = self
+            .state()
+            .roots
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|r| r.unflushed > 0);
         if waiting {
             let tx = self.begin(true).await?;
             self.commit(tx).await?;
@@ -256,6 +330,9 @@ impl Mfs {
 
     /// Makes all changes durable; returns the CID at the path.
     pub async fn flush(&self, path: &FilesPath) -> Result<Cid, ContentError> {
-        self.change(true, |tx| async move { tx.tree.at(path.names()).await.map(|at| (tx, at)) }).await
+        self.change(true, |tx| async move {
+            tx.tree.at(path.names()).await.map(|at| (tx, at))
+        })
+        .await
     }
 }

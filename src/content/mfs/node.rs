@@ -38,13 +38,18 @@ impl FsNode {
     /// Decodes a node; an error when it is not UnixFS.
     pub(super) fn decode(cid: &Cid, bytes: &Bytes) -> Result<Self, ContentError> {
         let params = like(&ImportParams::default(), cid)?;
-        let no_unixfs = || MfsError::NotUnixFs { cid: Box::new(*cid) };
+        let no_unixfs = || MfsError::NotUnixFs {
+            cid: Box::new(*cid),
+        };
         let body = match Codec::from(cid.codec()) {
             Codec::Raw => Body::Raw(bytes.clone()),
             Codec::DagPb => {
                 let node = PbNode::decode_shared(bytes)?;
                 let message = UnixFs::decode(node.data.as_ref().ok_or_else(no_unixfs)?)?;
-                Body::Pb { message, links: node.links }
+                Body::Pb {
+                    message,
+                    links: node.links,
+                }
             }
             _ => return Err(no_unixfs().into()),
         };
@@ -53,7 +58,10 @@ impl FsNode {
 
     /// A new node, to be encoded with these parameters.
     pub(super) fn new(params: ImportParams, message: UnixFs, links: Vec<PbLink>) -> Self {
-        FsNode { params, body: Body::Pb { message, links } }
+        FsNode {
+            params,
+            body: Body::Pb { message, links },
+        }
     }
 
     /// An empty file or directory.
@@ -118,9 +126,14 @@ impl FsNode {
                 message.filesize = Some(bytes.len() as u64);
                 message.data = Some(bytes.clone());
                 self.params = ImportParams::default();
-                self.body = Body::Pb { message, links: Vec::new() };
+                self.body = Body::Pb {
+                    message,
+                    links: Vec::new(),
+                };
             }
-            Body::Pb { message, .. } => (message.mode, message.mtime) = (attributes.mode, attributes.mtime),
+            Body::Pb { message, .. } => {
+                (message.mode, message.mtime) = (attributes.mode, attributes.mtime)
+            }
         }
         self
     }
@@ -130,11 +143,19 @@ impl FsNode {
         match &self.body {
             Body::Raw(bytes) => {
                 let block = self.params.raw_block(bytes.clone())?;
-                Ok((LinkedBlock { block, links: Vec::new() }, bytes.len() as u64))
+                Ok((
+                    LinkedBlock {
+                        block,
+                        links: Vec::new(),
+                    },
+                    bytes.len() as u64,
+                ))
             }
-            Body::Pb { message, links } => {
-                PbNode { links: links.clone(), data: Some(message.encode().into()) }.into_block(&self.params)
+            Body::Pb { message, links } => PbNode {
+                links: links.clone(),
+                data: Some(message.encode().into()),
             }
+            .into_block(&self.params),
         }
     }
 }

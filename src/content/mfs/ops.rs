@@ -28,13 +28,20 @@ pub struct NodeStyle {
 
 impl Default for NodeStyle {
     fn default() -> Self {
-        NodeStyle { cid_version: 0, hash: Hash::Sha2_256 }
+        NodeStyle {
+            cid_version: 0,
+            hash: Hash::Sha2_256,
+        }
     }
 }
 
 impl NodeStyle {
     pub(super) fn params(self) -> Result<ImportParams, ContentError> {
-        let params = ImportParams { cid_version: self.cid_version, hash: self.hash, ..ImportParams::default() };
+        let params = ImportParams {
+            cid_version: self.cid_version,
+            hash: self.hash,
+            ..ImportParams::default()
+        };
         params.validate()?;
         Ok(params)
     }
@@ -71,13 +78,22 @@ pub(super) fn content_path(text: &str) -> Option<DagPath> {
 
 impl Mfs {
     /// Creates a directory.
-    pub async fn mkdir(&self, path: &FilesPath, options: &DirOptions, flush: bool) -> Result<(), ContentError> {
+    pub async fn mkdir(
+        &self,
+        path: &FilesPath,
+        options: &DirOptions,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         self.change(flush, |mut tx| async move {
             if path.is_root() {
                 if options.parents {
                     return Ok((tx, ()));
                 }
-                return Err(MfsError::Exists { path: "/".into(), force: false }.into());
+                return Err(MfsError::Exists {
+                    path: "/".into(),
+                    force: false,
+                }
+                .into());
             }
             if options.parents {
                 tx.make_dirs(path.parent(), options.style).await?;
@@ -86,8 +102,17 @@ impl Mfs {
             }
             match tx.tree.lookup(path.names()).await? {
                 Some(cid) if options.parents && tx.tree.node(&cid).await?.is_dir() => {}
-                Some(_) => return Err(MfsError::Exists { path: path.to_string(), force: false }.into()),
-                None => tx.make_dir(path.names(), options.style, options.attributes).await?,
+                Some(_) => {
+                    return Err(MfsError::Exists {
+                        path: path.to_string(),
+                        force: false,
+                    }
+                    .into());
+                }
+                None => {
+                    tx.make_dir(path.names(), options.style, options.attributes)
+                        .await?
+                }
             }
             Ok((tx, ()))
         })
@@ -96,11 +121,21 @@ impl Mfs {
 
     /// Copies content (`/ipfs/…`) or a node of the tree to `to`. Only the root block is fetched, the rest when it is
     /// read. A `to` with a trailing slash names the directory to copy into.
-    pub async fn cp(&self, from: &str, to: &FilesPath, options: &CpOptions, flush: bool) -> Result<(), ContentError> {
+    pub async fn cp(
+        &self,
+        from: &str,
+        to: &FilesPath,
+        options: &CpOptions,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         let generation = self.content.repo().blocks().removal_generation();
         let (name, cid) = match content_path(from) {
             Some(path) => {
-                let name = path.segments.last().cloned().unwrap_or_else(|| path.root.to_string());
+                let name = path
+                    .segments
+                    .last()
+                    .cloned()
+                    .unwrap_or_else(|| path.root.to_string());
                 (Some(name), Some(self.content.resolve(&path).await?))
             }
             None => (FilesPath::parse(from)?.name().map(str::to_owned), None),
@@ -112,19 +147,28 @@ impl Mfs {
             _cached = self.content.store_cached(*cid).await?;
         }
         let name = name.as_deref();
-        self.change_linking(cid.map(|cid| (cid, generation)), flush, |mut tx| async move {
-            let cid = match cid {
-                Some(cid) => cid,
-                None => tx.tree.at(FilesPath::parse(from)?.names()).await?,
-            };
-            tx.put_new(to, name, cid, options).await?;
-            Ok((tx, ()))
-        })
+        self.change_linking(
+            cid.map(|cid| (cid, generation)),
+            flush,
+            |mut tx| async move {
+                let cid = match cid {
+                    Some(cid) => cid,
+                    None => tx.tree.at(FilesPath::parse(from)?.names()).await?,
+                };
+                tx.put_new(to, name, cid, options).await?;
+                Ok((tx, ()))
+            },
+        )
         .await
     }
 
     /// Moves a file or directory. An existing directory receives it under its own name; an existing file is replaced.
-    pub async fn mv(&self, from: &FilesPath, to: &FilesPath, flush: bool) -> Result<(), ContentError> {
+    pub async fn mv(
+        &self,
+        from: &FilesPath,
+        to: &FilesPath,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         self.mv_making(from, to, None, flush).await
     }
 
@@ -138,9 +182,17 @@ impl Mfs {
     ) -> Result<(), ContentError> {
         self.change(flush, |mut tx| async move {
             let Some(name) = from.name() else {
-                return Err(MfsError::Root { what: "moving", hint: "" }.into());
+                return Err(MfsError::Root {
+                    what: "moving",
+                    hint: "",
+                }
+                .into());
             };
-            let mut target = if to.names_directory() { to.join(name) } else { to.clone() };
+            let mut target = if to.names_directory() {
+                to.join(name)
+            } else {
+                to.clone()
+            };
             match parents {
                 Some(style) => tx.make_dirs(target.parent(), style).await?,
                 None => drop(tx.tree.parent_dir(&target).await?),
@@ -157,11 +209,18 @@ impl Mfs {
                     return Ok((tx, ()));
                 }
                 if tx.tree.lookup(target.names()).await?.is_some() {
-                    return Err(MfsError::Exists { path: target.to_string(), force: false }.into());
+                    return Err(MfsError::Exists {
+                        path: target.to_string(),
+                        force: false,
+                    }
+                    .into());
                 }
             }
             if target.names().starts_with(from.names()) {
-                return Err(MfsError::IntoItself { path: from.to_string() }.into());
+                return Err(MfsError::IntoItself {
+                    path: from.to_string(),
+                }
+                .into());
             }
             tx.tree.put(target.names(), cid).await?;
             tx.tree.remove(from.names()).await?;
@@ -172,7 +231,12 @@ impl Mfs {
 
     /// Removes the nodes at these paths in one change; returns an error message for each that cannot be removed.
     /// `force` ignores missing paths and removes directories recursively.
-    pub async fn rm(&self, paths: &[String], recursive: bool, force: bool) -> Result<Vec<String>, ContentError> {
+    pub async fn rm(
+        &self,
+        paths: &[String],
+        recursive: bool,
+        force: bool,
+    ) -> Result<Vec<String>, ContentError> {
         // A path that has failed in a rehearsal is not waited for again.
         let rehearsed = &vec![OnceLock::<String>::new(); paths.len()];
         self.change(true, |mut tx| async move {
@@ -202,10 +266,19 @@ impl Mfs {
     }
 
     /// Rewrites a directory's node with another CID version or hash function; its entries keep theirs.
-    pub async fn chcid(&self, path: &FilesPath, style: Option<NodeStyle>, flush: bool) -> Result<(), ContentError> {
+    pub async fn chcid(
+        &self,
+        path: &FilesPath,
+        style: Option<NodeStyle>,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         if path.is_root() {
             let hint = "; choose a directory below it";
-            return Err(MfsError::Root { what: "changing the CID of", hint }.into());
+            return Err(MfsError::Root {
+                what: "changing the CID of",
+                hint,
+            }
+            .into());
         }
         self.change(flush, |mut tx| async move {
             let cid = tx.tree.dir(path.names()).await?;
@@ -220,16 +293,33 @@ impl Mfs {
     }
 
     /// Sets the permission bits of a file or directory; 0 removes the mode.
-    pub async fn chmod(&self, path: &FilesPath, mode: u32, flush: bool) -> Result<(), ContentError> {
+    pub async fn chmod(
+        &self,
+        path: &FilesPath,
+        mode: u32,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         // As in Kubo, setuid, setgid and sticky are dropped.
         let permissions = mode & 0o777;
-        self.set_attributes(path, flush, |old| Attributes { mode: with_permissions(old.mode, permissions), ..old })
-            .await
+        self.set_attributes(path, flush, |old| Attributes {
+            mode: with_permissions(old.mode, permissions),
+            ..old
+        })
+        .await
     }
 
     /// Sets the modification time: seconds since 1970 and nanoseconds.
-    pub async fn touch(&self, path: &FilesPath, mtime: (i64, u32), flush: bool) -> Result<(), ContentError> {
-        self.set_attributes(path, flush, |old| Attributes { mtime: Some(mtime), ..old }).await
+    pub async fn touch(
+        &self,
+        path: &FilesPath,
+        mtime: (i64, u32),
+        flush: bool,
+    ) -> Result<(), ContentError> {
+        self.set_attributes(path, flush, |old| Attributes {
+            mtime: Some(mtime),
+            ..old
+        })
+        .await
     }
 
     async fn set_attributes(
@@ -242,7 +332,8 @@ impl Mfs {
             let cid = tx.tree.at(path.names()).await?;
             let node = tx.tree.node(&cid).await?;
             let attributes = change(node.attributes());
-            tx.replace(path.names(), &node.with_attributes(attributes)).await?;
+            tx.replace(path.names(), &node.with_attributes(attributes))
+                .await?;
             Ok((tx, ()))
         })
         .await
@@ -252,7 +343,10 @@ impl Mfs {
     pub async fn chroot(&self, root: Option<Cid>) -> Result<Cid, ContentError> {
         let root = root.unwrap_or(*crate::content::block_source::empty_dir().cid());
         let _cached = self.content.store_cached(root).await?;
-        let _sweep_guard = self.content.block_sweeps(&root, self.content.repo().blocks().removal_generation()).await?;
+        let _sweep_guard = self
+            .content
+            .block_sweeps(&root, self.content.repo().blocks().removal_generation())
+            .await?;
         let mut tx = self.begin(true).await?;
         let node = FsNode::decode(&root, &self.content.offline().block_get(&root).await?)?;
         if !node.is_dir() {
@@ -294,7 +388,11 @@ impl Transaction {
     }
 
     /// Creates missing directories of a path.
-    pub(super) async fn make_dirs(&mut self, names: &[String], style: NodeStyle) -> Result<(), ContentError> {
+    pub(super) async fn make_dirs(
+        &mut self,
+        names: &[String],
+        style: NodeStyle,
+    ) -> Result<(), ContentError> {
         for depth in 1..=names.len() {
             let names = &names[..depth];
             match self.tree.lookup(names).await? {
@@ -307,7 +405,11 @@ impl Transaction {
     }
 
     /// Puts a node at a path and replaces an existing one; an empty path replaces the root.
-    pub(super) async fn replace(&mut self, names: &[String], node: &FsNode) -> Result<(), ContentError> {
+    pub(super) async fn replace(
+        &mut self,
+        names: &[String],
+        node: &FsNode,
+    ) -> Result<(), ContentError> {
         let (block, _) = node.encode()?;
         let cid = *block.block.cid();
         self.tree.add_block(block);
@@ -328,7 +430,13 @@ impl Transaction {
     ) -> Result<(), ContentError> {
         let to = match (to.names_directory(), name) {
             (true, Some(name)) => to.join(name),
-            (true, None) => return Err(MfsError::Root { what: "replacing", hint: "; name the copy" }.into()),
+            (true, None) => {
+                return Err(MfsError::Root {
+                    what: "replacing",
+                    hint: "; name the copy",
+                }
+                .into());
+            }
             (false, _) => to.clone(),
         };
         if options.parents {
@@ -348,20 +456,36 @@ impl Transaction {
         self.tree.put(to.names(), cid).await
     }
 
-    async fn remove(&mut self, path: &FilesPath, recursive: bool, force: bool) -> Result<(), ContentError> {
+    async fn remove(
+        &mut self,
+        path: &FilesPath,
+        recursive: bool,
+        force: bool,
+    ) -> Result<(), ContentError> {
         if path.is_root() {
-            return Err(MfsError::Root { what: "removing", hint: "; remove its entries" }.into());
+            return Err(MfsError::Root {
+                what: "removing",
+                hint: "; remove its entries",
+            }
+            .into());
         }
         let found = match self.tree.lookup(path.names()).await {
             Err(ContentError::Mfs(MfsError::NotADirectory { .. })) if force => None,
             found => found?,
         };
         let Some(cid) = found else {
-            return if force { Ok(()) } else { Err(MfsError::missing(path.names(), "").into()) };
+            return if force {
+                Ok(())
+            } else {
+                Err(MfsError::missing(path.names(), "").into())
+            };
         };
         // `force` also removes unreadable nodes.
         if !force && !recursive && self.tree.node(&cid).await?.is_dir() {
-            return Err(MfsError::NeedsRecursive { path: path.to_string() }.into());
+            return Err(MfsError::NeedsRecursive {
+                path: path.to_string(),
+            }
+            .into());
         }
         self.tree.remove(path.names()).await
     }

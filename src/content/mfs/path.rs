@@ -18,7 +18,12 @@ pub struct FilesPath {
 impl FilesPath {
     /// Reads a path.
     pub fn parse(text: &str) -> Result<Self, MfsError> {
-        let bad = |reason| Err(MfsError::BadPath { path: text.chars().take(80).collect(), reason });
+        let bad = |reason| {
+            Err(MfsError::BadPath {
+                path: text.chars().take(80).collect(),
+                reason,
+            })
+        };
         if text.is_empty() {
             return bad("paths must not be empty");
         }
@@ -33,14 +38,19 @@ impl FilesPath {
             match name {
                 "" | "." => {}
                 ".." => drop(names.pop()),
-                name if check_name(name.as_bytes()).is_err() => return bad("a name is over 255 bytes or contains NUL"),
+                name if check_name(name.as_bytes()).is_err() => {
+                    return bad("a name is over 255 bytes or contains NUL");
+                }
                 name => names.push(name.to_owned()),
             }
         }
         if names.len() > MAX_SEGMENTS {
             return bad("it has more than 256 names");
         }
-        Ok(FilesPath { trailing: text.ends_with('/') && !names.is_empty(), names })
+        Ok(FilesPath {
+            trailing: text.ends_with('/') && !names.is_empty(),
+            names,
+        })
     }
 
     /// The names from the root on; none for the root itself.
@@ -72,7 +82,10 @@ impl FilesPath {
     pub fn join(&self, name: &str) -> Self {
         let mut names = self.names.clone();
         names.push(name.to_owned());
-        FilesPath { names, trailing: false }
+        FilesPath {
+            names,
+            trailing: false,
+        }
     }
 }
 
@@ -104,7 +117,11 @@ mod tests {
             ("/ä b/c", "/ä b/c", false),
         ] {
             let path = FilesPath::parse(text).unwrap();
-            assert_eq!((path.to_string().as_str(), path.names_directory()), (shown, directory), "{text}");
+            assert_eq!(
+                (path.to_string().as_str(), path.names_directory()),
+                (shown, directory),
+                "{text}"
+            );
         }
         let (long, deep) = (format!("/{}", "a".repeat(256)), "/a".repeat(300));
         for text in ["", "a", "a/b", "/a\0b", &long, &deep] {

@@ -76,9 +76,18 @@ impl Content {
         let bytes = source.get(cid).await?;
         let node = FsNode::decode(cid, &bytes)?;
         let mut attributes = node.attributes();
-        attributes.mode = attributes.mode.map(|mode| mode & MODE_BITS).filter(|mode| *mode != 0);
-        let cumulative = node.links().iter().fold(bytes.len() as u64, |sum, link| sum.saturating_add(link.tsize));
-        let local = if local { Some(local_size(&source.offline(), *cid).await?) } else { None };
+        attributes.mode = attributes
+            .mode
+            .map(|mode| mode & MODE_BITS)
+            .filter(|mode| *mode != 0);
+        let cumulative = node.links().iter().fold(bytes.len() as u64, |sum, link| {
+            sum.saturating_add(link.tsize)
+        });
+        let local = if local {
+            Some(local_size(&source.offline(), *cid).await?)
+        } else {
+            None
+        };
         Ok(FilesStat {
             cid: *cid,
             kind: kind_of(node.kind()),
@@ -106,25 +115,37 @@ impl Mfs {
         &self,
         path: &FilesPath,
         long: bool,
-    ) -> Result<impl Stream<Item = Result<FilesEntry, ContentError>> + Send + Unpin + 'static, ContentError> {
+    ) -> Result<
+        impl Stream<Item = Result<FilesEntry, ContentError>> + Send + Unpin + 'static,
+        ContentError,
+    > {
         let view = self.view()?;
         let cid = view.at(path.names()).await?;
         let is_dir = view.node(&cid).await?.is_dir();
         let source = self.content.source(cid);
         let own = path.name().unwrap_or_default().as_bytes().to_vec();
-        Ok(channel_stream(CONCURRENT_FETCHES, move |sender| async move {
-            let entries = if is_dir {
-                list(&source, cid)
-            } else {
-                futures::stream::iter([Ok(DirEntry { name: own, cid, tsize: 0 })]).boxed()
-            };
-            let describe_entry = |entry: Result<DirEntry, ContentError>| describe_entry(&source, entry, long);
-            let mut entries = entries.map(describe_entry).buffered(CONCURRENT_FETCHES);
-            while let Some(entry) = entries.next().await {
-                sender.send(Ok(entry?)).await.map_err(stream_closed)?;
-            }
-            Ok(())
-        }))
+        Ok(channel_stream(
+            CONCURRENT_FETCHES,
+            move |sender| async move {
+                let entries = if is_dir {
+                    list(&source, cid)
+                } else {
+                    futures::stream::iter([Ok(DirEntry {
+                        name: own,
+                        cid,
+                        tsize: 0,
+                    })])
+                    .boxed()
+                };
+                let describe_entry =
+                    |entry: Result<DirEntry, ContentError>| describe_entry(&source, entry, long);
+                let mut entries = entries.map(describe_entry).buffered(CONCURRENT_FETCHES);
+                while let Some(entry) = entries.next().await {
+                    sender.send(Ok(entry?)).await.map_err(stream_closed)?;
+                }
+                Ok(())
+            },
+        ))
     }
 
     /// The bytes of a file from `offset` on, `count` at most, in order.
@@ -133,12 +154,18 @@ impl Mfs {
         path: &FilesPath,
         offset: u64,
         count: Option<u64>,
-    ) -> Result<impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static, ContentError> {
+    ) -> Result<
+        impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static,
+        ContentError,
+    > {
         let view: WorkingTree = self.view()?;
         let cid = view.at(path.names()).await?;
         let node = view.node(&cid).await?;
         if !node.is_file() || path.names_directory() {
-            return Err(MfsError::NotAFile { path: path.to_string() }.into());
+            return Err(MfsError::NotAFile {
+                path: path.to_string(),
+            }
+            .into());
         }
         let size = node.size();
         if offset > size {
@@ -147,7 +174,16 @@ impl Mfs {
         let end = count.map_or(u64::MAX, |count| offset.saturating_add(count));
         let source = self.content.source(cid);
         Ok(channel_stream(4, move |sender| async move {
-            send_file(&source, cid, None, offset..end, DEFAULT_WINDOW_BYTES, &sender, |bytes| bytes).await
+            send_file(
+                &source,
+                cid,
+                None,
+                offset..end,
+                DEFAULT_WINDOW_BYTES,
+                &sender,
+                |bytes| bytes,
+            )
+            .await
         }))
     }
 }
@@ -159,7 +195,12 @@ async fn describe_entry(
 ) -> Result<FilesEntry, ContentError> {
     let entry = entry?;
     let name = String::from_utf8_lossy(&entry.name).into_owned();
-    let mut out = FilesEntry { name, cid: entry.cid, kind: EntryKind::Unknown, size: 0 };
+    let mut out = FilesEntry {
+        name,
+        cid: entry.cid,
+        kind: EntryKind::Unknown,
+        size: 0,
+    };
     if long {
         let node = FsNode::decode(&entry.cid, &source.get(&entry.cid).await?)?;
         (out.kind, out.size) = (kind_of(node.kind()), node.size());
@@ -191,7 +232,12 @@ async fn local_size(source: &BlockSource, root: Cid) -> Result<(bool, u64), Cont
                 let size = source.blocks.size(&cid).await?.map_or(0, u64::from);
                 if known.len() + open.len() > MAX_VISITED {
                     let (count, limit) = ((known.len() + open.len()) as u64, MAX_VISITED as u64);
-                    return Err(DagError::TooLarge { what: "blocks of a DAG to be counted", count, limit }.into());
+                    return Err(DagError::TooLarge {
+                        what: "blocks of a DAG to be counted",
+                        count,
+                        limit,
+                    }
+                    .into());
                 }
                 let below: Vec<Step> = links.iter().map(|cid| Step::Enter(*cid)).collect();
                 open.push(Step::Leave(cid, size, links));

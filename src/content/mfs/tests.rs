@@ -25,11 +25,18 @@ struct Fixture {
 
 fn fixture() -> Fixture {
     let dir = tempfile::tempdir().unwrap();
-    Fixture { content: open(&dir), dir }
+    Fixture {
+        content: open(&dir),
+        dir,
+    }
 }
 
 fn open(dir: &tempfile::TempDir) -> Content {
-    Content::new(Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap(), None, None)
+    Content::new(
+        Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap(),
+        None,
+        None,
+    )
 }
 
 impl Fixture {
@@ -41,7 +48,10 @@ impl Fixture {
     async fn reopen(self) -> Fixture {
         let Fixture { dir, content } = self;
         drop(content);
-        Fixture { content: open(&dir), dir }
+        Fixture {
+            content: open(&dir),
+            dir,
+        }
     }
 }
 
@@ -63,13 +73,24 @@ fn noise(seed: u64, size: usize) -> Bytes {
 
 fn pieces(bytes: impl Into<Bytes>) -> impl Stream<Item = io::Result<Bytes>> + Send {
     let bytes = bytes.into();
-    let pieces: Vec<_> = bytes.chunks(70_001).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+    let pieces: Vec<_> = bytes
+        .chunks(70_001)
+        .map(|piece| Ok(Bytes::copy_from_slice(piece)))
+        .collect();
     stream::iter(pieces)
 }
 
 async fn put(files: &Mfs, at: &str, bytes: &'static str) {
-    let options = WriteOptions { create: true, parents: true, truncate: true, ..WriteOptions::default() };
-    files.write(&path(at), &options, pieces(bytes), true).await.unwrap();
+    let options = WriteOptions {
+        create: true,
+        parents: true,
+        truncate: true,
+        ..WriteOptions::default()
+    };
+    files
+        .write(&path(at), &options, pieces(bytes), true)
+        .await
+        .unwrap();
 }
 
 async fn get(files: &Mfs, at: &str) -> Vec<u8> {
@@ -79,7 +100,11 @@ async fn get(files: &Mfs, at: &str) -> Vec<u8> {
 
 async fn names(files: &Mfs, at: &str) -> Vec<String> {
     let stream = files.ls(&path(at), true).await.unwrap();
-    let mut names: Vec<String> = stream.map_ok(|entry| entry.name).try_collect().await.unwrap();
+    let mut names: Vec<String> = stream
+        .map_ok(|entry| entry.name)
+        .try_collect()
+        .await
+        .unwrap();
     names.sort();
     names
 }
@@ -91,7 +116,10 @@ fn style(version: &str, hash: &str) -> NodeStyle {
         "blake2b-256" => Hash::Blake2b(0xb220),
         other => panic!("{other}"),
     };
-    NodeStyle { cid_version: version.parse().unwrap(), hash }
+    NodeStyle {
+        cid_version: version.parse().unwrap(),
+        hash,
+    }
 }
 
 /// Runs an operation of the boxo reference program.
@@ -100,10 +128,24 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
     let f: Vec<&str> = line.split_whitespace().collect();
     match f.as_slice() {
         ["mkdir", at, version, hash] => {
-            let options = DirOptions { parents: true, style: style(version, hash), attributes: Attributes::default() };
+            let options = DirOptions {
+                parents: true,
+                style: style(version, hash),
+                attributes: Attributes::default(),
+            };
             files.mkdir(&path(at), &options, true).await
         }
-        ["write", at, offset, truncate, raw, version, hash, seed, size] => {
+        [
+            "write",
+            at,
+            offset,
+            truncate,
+            raw,
+            version,
+            hash,
+            seed,
+            size,
+        ] => {
             let options = WriteOptions {
                 offset: offset.parse().unwrap(),
                 create: true,
@@ -113,7 +155,14 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
                 style: style(version, hash),
                 ..WriteOptions::default()
             };
-            files.write(&path(at), &options, pieces(noise(seed.parse().unwrap(), size.parse().unwrap())), true).await
+            files
+                .write(
+                    &path(at),
+                    &options,
+                    pieces(noise(seed.parse().unwrap(), size.parse().unwrap())),
+                    true,
+                )
+                .await
         }
         ["add", at, version, raw, links, chunk, seed, size] => {
             let params = ImportParams {
@@ -124,25 +173,67 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
                 ..ImportParams::default()
             };
             let bytes = noise(seed.parse().unwrap(), size.parse().unwrap());
-            let options = AddOptions { params, pin: false, ..AddOptions::default() };
+            let options = AddOptions {
+                params,
+                pin: false,
+                ..AddOptions::default()
+            };
             let added = content.add_bytes(bytes, options).await?;
-            files.cp(&format!("/ipfs/{}", added.cid), &path(at), &CpOptions::default(), true).await
+            files
+                .cp(
+                    &format!("/ipfs/{}", added.cid),
+                    &path(at),
+                    &CpOptions::default(),
+                    true,
+                )
+                .await
         }
         ["folder", at, from, to] => {
-            let mut adder = content.add_tree(AddOptions { pin: false, ..AddOptions::default() })?;
+            let mut adder = content.add_tree(AddOptions {
+                pin: false,
+                ..AddOptions::default()
+            })?;
             for n in from.parse::<u32>().unwrap()..to.parse().unwrap() {
-                adder.file(format!("top/{n:0250}").as_bytes(), Attributes::default(), pieces("")).await?;
+                adder
+                    .file(
+                        format!("top/{n:0250}").as_bytes(),
+                        Attributes::default(),
+                        pieces(""),
+                    )
+                    .await?;
             }
             let added = adder.finish().await?.last().unwrap().cid;
-            files.cp(&format!("/ipfs/{added}"), &path(at), &CpOptions::default(), true).await
+            files
+                .cp(
+                    &format!("/ipfs/{added}"),
+                    &path(at),
+                    &CpOptions::default(),
+                    true,
+                )
+                .await
         }
         [change @ ("fill" | "drain"), at, from, to] => {
-            let added = content.add_bytes(Bytes::new(), AddOptions { pin: false, ..AddOptions::default() }).await?;
+            let added = content
+                .add_bytes(
+                    Bytes::new(),
+                    AddOptions {
+                        pin: false,
+                        ..AddOptions::default()
+                    },
+                )
+                .await?;
             let (from, to): (u32, u32) = (from.parse().unwrap(), to.parse().unwrap());
             for n in from..to {
                 let (at, flush) = (format!("{at}/{n:0250}"), n % 100 == 0 || n + 1 == to);
                 if *change == "fill" {
-                    files.cp(&format!("/ipfs/{}", added.cid), &path(&at), &CpOptions::default(), flush).await?;
+                    files
+                        .cp(
+                            &format!("/ipfs/{}", added.cid),
+                            &path(&at),
+                            &CpOptions::default(),
+                            flush,
+                        )
+                        .await?;
                 } else {
                     assert_eq!(files.rm(&[at], false, false).await?, [] as [String; 0]);
                 }
@@ -151,11 +242,28 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
         }
         ["cp", from, to] => files.cp(from, &path(to), &CpOptions::default(), true).await,
         ["mv", from, to] => files.mv(&path(from), &path(to), true).await,
-        ["rm", at] => files.rm(&[at.to_string()], true, false).await.map(|failures| assert!(failures.is_empty())),
-        ["chcid", at, version, hash] => files.chcid(&path(at), Some(style(version, hash)), true).await,
-        ["chmod", at, mode] => files.chmod(&path(at), u32::from_str_radix(mode, 8).unwrap(), true).await,
+        ["rm", at] => files
+            .rm(&[at.to_string()], true, false)
+            .await
+            .map(|failures| assert!(failures.is_empty())),
+        ["chcid", at, version, hash] => {
+            files
+                .chcid(&path(at), Some(style(version, hash)), true)
+                .await
+        }
+        ["chmod", at, mode] => {
+            files
+                .chmod(&path(at), u32::from_str_radix(mode, 8).unwrap(), true)
+                .await
+        }
         ["touch", at, seconds, nanos] => {
-            files.touch(&path(at), (seconds.parse().unwrap(), nanos.parse().unwrap()), true).await
+            files
+                .touch(
+                    &path(at),
+                    (seconds.parse().unwrap(), nanos.parse().unwrap()),
+                    true,
+                )
+                .await
         }
         other => panic!("{other:?}"),
     }
@@ -165,14 +273,25 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
 async fn flushed_changes_survive_a_crash() {
     let fixture = fixture();
     let files = fixture.files();
-    assert_eq!(files.root().unwrap().to_string(), "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn");
+    assert_eq!(
+        files.root().unwrap().to_string(),
+        "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
+    );
     assert!(names(&files, "/").await.is_empty());
     put(&files, "/a/kept", "kept").await;
     let durable = files.root().unwrap();
     let lazy = DirOptions::default();
     files.mkdir(&path("/later"), &lazy, false).await.unwrap();
-    assert_eq!(names(&files, "/").await, ["a", "later"], "it is seen at once");
-    assert_eq!(fixture.content.repo().files_root().unwrap(), Some(durable), "and not yet durable");
+    assert_eq!(
+        names(&files, "/").await,
+        ["a", "later"],
+        "it is seen at once"
+    );
+    assert_eq!(
+        fixture.content.repo().files_root().unwrap(),
+        Some(durable),
+        "and not yet durable"
+    );
     drop(files);
     let fixture = fixture.reopen().await;
     let files = fixture.files();
@@ -186,18 +305,43 @@ async fn flushed_changes_survive_a_crash() {
     assert_eq!(cid, files.stat("/now", false).await.unwrap().cid);
     drop(files);
     let fixture = fixture.reopen().await;
-    assert_eq!(names(&fixture.files(), "/").await, ["a", "later", "latest", "now"]);
+    assert_eq!(
+        names(&fixture.files(), "/").await,
+        ["a", "later", "latest", "now"]
+    );
     for n in 0..MAX_UNFLUSHED {
         fixture
             .files()
-            .mkdir(&path(&format!("/many/{n}")), &DirOptions { parents: true, ..lazy.clone() }, false)
+            .mkdir(
+                &path(&format!("/many/{n}")),
+                &DirOptions {
+                    parents: true,
+                    ..lazy.clone()
+                },
+                false,
+            )
             .await
             .unwrap();
     }
-    let refused = fixture.files().mkdir(&path("/one-more"), &lazy, false).await.unwrap_err();
-    assert!(matches!(refused, ContentError::Mfs(MfsError::Unflushed { .. })), "{refused}");
-    fixture.files().mkdir(&path("/one-more"), &lazy, true).await.unwrap();
-    fixture.files().mkdir(&path("/and-on"), &lazy, false).await.unwrap();
+    let refused = fixture
+        .files()
+        .mkdir(&path("/one-more"), &lazy, false)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(refused, ContentError::Mfs(MfsError::Unflushed { .. })),
+        "{refused}"
+    );
+    fixture
+        .files()
+        .mkdir(&path("/one-more"), &lazy, true)
+        .await
+        .unwrap();
+    fixture
+        .files()
+        .mkdir(&path("/and-on"), &lazy, false)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -209,54 +353,186 @@ async fn refused_operations_change_nothing() {
     let (root, p) = (files.root().unwrap(), path);
     let (dir, cp) = (DirOptions::default(), CpOptions::default());
     let missing = "/ipfs/QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn/nothing";
-    let write = |create| WriteOptions { create, ..WriteOptions::default() };
-    let broken = || stream::iter([Ok(Bytes::from_static(b"half")), Err(io::Error::other("it broke off"))]);
+    let write = |create| WriteOptions {
+        create,
+        ..WriteOptions::default()
+    };
+    let broken = || {
+        stream::iter([
+            Ok(Bytes::from_static(b"half")),
+            Err(io::Error::other("it broke off")),
+        ])
+    };
     let refused = [
-        ("a directory above is missing", files.mkdir(&p("/x/y"), &dir, true).await, Kind::NotFound),
-        ("it is there", files.mkdir(&p("/d"), &dir, true).await, Kind::Conflict),
         (
-            "a file is there",
-            files.mkdir(&p("/d/f"), &DirOptions { parents: true, ..dir.clone() }, true).await,
+            "a directory above is missing",
+            files.mkdir(&p("/x/y"), &dir, true).await,
+            Kind::NotFound,
+        ),
+        (
+            "it is there",
+            files.mkdir(&p("/d"), &dir, true).await,
             Kind::Conflict,
         ),
-        ("a file is no directory", files.mkdir(&p("/d/f/g"), &dir, true).await, Kind::Invalid),
-        ("it is there", files.cp("/other", &p("/d/f"), &cp, true).await, Kind::Conflict),
+        (
+            "a file is there",
+            files
+                .mkdir(
+                    &p("/d/f"),
+                    &DirOptions {
+                        parents: true,
+                        ..dir.clone()
+                    },
+                    true,
+                )
+                .await,
+            Kind::Conflict,
+        ),
+        (
+            "a file is no directory",
+            files.mkdir(&p("/d/f/g"), &dir, true).await,
+            Kind::Invalid,
+        ),
+        (
+            "it is there",
+            files.cp("/other", &p("/d/f"), &cp, true).await,
+            Kind::Conflict,
+        ),
         (
             "a directory is not replaced",
-            files.cp("/other", &p("/d"), &CpOptions { force: true, ..cp.clone() }, true).await,
+            files
+                .cp(
+                    "/other",
+                    &p("/d"),
+                    &CpOptions {
+                        force: true,
+                        ..cp.clone()
+                    },
+                    true,
+                )
+                .await,
             Kind::Invalid,
         ),
-        ("the source is missing", files.cp("/nothing", &p("/n"), &cp, true).await, Kind::NotFound),
-        ("the source is missing", files.cp(missing, &p("/n"), &cp, true).await, Kind::NotFound),
-        ("into itself", files.mv(&p("/d"), &p("/d/e"), true).await, Kind::Invalid),
+        (
+            "the source is missing",
+            files.cp("/nothing", &p("/n"), &cp, true).await,
+            Kind::NotFound,
+        ),
+        (
+            "the source is missing",
+            files.cp(missing, &p("/n"), &cp, true).await,
+            Kind::NotFound,
+        ),
         (
             "into itself",
-            files.mv(&p("/d"), &p("/d"), true).await.and(Err(MfsError::IntoItself { path: "as it was".into() }.into())),
+            files.mv(&p("/d"), &p("/d/e"), true).await,
             Kind::Invalid,
         ),
-        ("the root", files.mv(&p("/"), &p("/d/e"), true).await, Kind::Invalid),
-        ("nothing to write", files.write(&p("/nothing"), &write(false), pieces("x"), true).await, Kind::NotFound),
-        ("a directory", files.write(&p("/d"), &write(true), pieces("x"), true).await, Kind::Invalid),
-        ("the input broke", files.write(&p("/d/f"), &write(true), broken(), true).await, Kind::Bug),
-        ("the root", files.chcid(&p("/"), None, true).await, Kind::Invalid),
-        ("a file", files.chcid(&p("/d/f"), Some(style("1", "-")), true).await, Kind::Invalid),
-        ("nothing there", files.chmod(&p("/nothing"), 0o644, true).await, Kind::NotFound),
-        ("a file", files.chroot(Some(files.stat("/d/f", false).await.unwrap().cid)).await.map(drop), Kind::Invalid),
+        (
+            "into itself",
+            files
+                .mv(&p("/d"), &p("/d"), true)
+                .await
+                .and(Err(MfsError::IntoItself {
+                    path: "as it was".into(),
+                }
+                .into())),
+            Kind::Invalid,
+        ),
+        (
+            "the root",
+            files.mv(&p("/"), &p("/d/e"), true).await,
+            Kind::Invalid,
+        ),
+        (
+            "nothing to write",
+            files
+                .write(&p("/nothing"), &write(false), pieces("x"), true)
+                .await,
+            Kind::NotFound,
+        ),
+        (
+            "a directory",
+            files.write(&p("/d"), &write(true), pieces("x"), true).await,
+            Kind::Invalid,
+        ),
+        (
+            "the input broke",
+            files.write(&p("/d/f"), &write(true), broken(), true).await,
+            Kind::Bug,
+        ),
+        (
+            "the root",
+            files.chcid(&p("/"), None, true).await,
+            Kind::Invalid,
+        ),
+        (
+            "a file",
+            files.chcid(&p("/d/f"), Some(style("1", "-")), true).await,
+            Kind::Invalid,
+        ),
+        (
+            "nothing there",
+            files.chmod(&p("/nothing"), 0o644, true).await,
+            Kind::NotFound,
+        ),
+        (
+            "a file",
+            files
+                .chroot(Some(files.stat("/d/f", false).await.unwrap().cid))
+                .await
+                .map(drop),
+            Kind::Invalid,
+        ),
     ];
     for (why, outcome, kind) in refused {
         assert_eq!(outcome.expect_err(why).kind(), kind, "{why}");
         assert_eq!(files.root().unwrap(), root, "{why}");
     }
-    assert_eq!(files.read(&p("/d/f"), 8, None).await.err().unwrap().to_string(), "offset was past end of file (8 > 7)");
-    assert_eq!(files.read(&p("/d"), 0, None).await.err().unwrap().kind(), Kind::Invalid);
-    let failures = files.rm(&["/d".into(), "/nothing".into(), "/".into(), "d".into()], false, false).await.unwrap();
+    assert_eq!(
+        files
+            .read(&p("/d/f"), 8, None)
+            .await
+            .err()
+            .unwrap()
+            .to_string(),
+        "offset was past end of file (8 > 7)"
+    );
+    assert_eq!(
+        files.read(&p("/d"), 0, None).await.err().unwrap().kind(),
+        Kind::Invalid
+    );
+    let failures = files
+        .rm(
+            &["/d".into(), "/nothing".into(), "/".into(), "d".into()],
+            false,
+            false,
+        )
+        .await
+        .unwrap();
     assert_eq!(failures.len(), 4, "{failures:?}");
     assert_eq!(files.root().unwrap(), root);
     // Removable paths are removed even if others fail.
-    let failures = files.rm(&["/d".into(), "/other".into()], false, false).await.unwrap();
-    assert!(failures.len() == 1 && failures[0].contains("use -r to remove directories"), "{failures:?}");
+    let failures = files
+        .rm(&["/d".into(), "/other".into()], false, false)
+        .await
+        .unwrap();
+    assert!(
+        failures.len() == 1 && failures[0].contains("use -r to remove directories"),
+        "{failures:?}"
+    );
     assert_eq!(names(&files, "/").await, ["d"]);
-    assert!(files.rm(&["/d/f/x".into(), "/nothing".into(), "/d".into()], false, true).await.unwrap().is_empty());
+    assert!(
+        files
+            .rm(
+                &["/d/f/x".into(), "/nothing".into(), "/d".into()],
+                false,
+                true
+            )
+            .await
+            .unwrap()
+            .is_empty()
+    );
     assert!(names(&files, "/").await.is_empty());
 }
 
@@ -265,33 +541,100 @@ async fn files_are_read_and_written_in_parts() {
     let fixture = fixture();
     let files = fixture.files();
     let model = |at: usize, len: usize| noise(7, 3_000_000).slice(at..at + len).to_vec();
-    let create = WriteOptions { create: true, count: Some(2_500_000), ..WriteOptions::default() };
-    files.write(&path("/f"), &create, pieces(noise(7, 3_000_000)), true).await.unwrap();
-    assert_eq!(get(&files, "/f").await, model(0, 2_500_000), "no more than was asked for");
+    let create = WriteOptions {
+        create: true,
+        count: Some(2_500_000),
+        ..WriteOptions::default()
+    };
+    files
+        .write(&path("/f"), &create, pieces(noise(7, 3_000_000)), true)
+        .await
+        .unwrap();
+    assert_eq!(
+        get(&files, "/f").await,
+        model(0, 2_500_000),
+        "no more than was asked for"
+    );
     let part = files.read(&path("/f"), 262_140, Some(10)).await.unwrap();
-    assert_eq!(part.try_collect::<Vec<_>>().await.unwrap().concat(), model(262_140, 10));
-    let over = WriteOptions { offset: 1_000_000, ..WriteOptions::default() };
-    files.write(&path("/f"), &over, pieces(&b"over"[..]), true).await.unwrap();
+    assert_eq!(
+        part.try_collect::<Vec<_>>().await.unwrap().concat(),
+        model(262_140, 10)
+    );
+    let over = WriteOptions {
+        offset: 1_000_000,
+        ..WriteOptions::default()
+    };
+    files
+        .write(&path("/f"), &over, pieces(&b"over"[..]), true)
+        .await
+        .unwrap();
     let mut want = model(0, 2_500_000);
     want[1_000_000..1_000_004].copy_from_slice(b"over");
     assert_eq!(get(&files, "/f").await, want);
     // A small file from `add` has its bytes in the root node; appended bytes are in child nodes, and both can be
     // overwritten.
     put(&files, "/g", "").await;
-    let added =
-        fixture.content.add_bytes(&b"hello"[..], AddOptions { pin: false, ..AddOptions::default() }).await.unwrap();
-    files.cp(&format!("/ipfs/{}", added.cid), &path("/h"), &CpOptions::default(), true).await.unwrap();
-    for (offset, bytes, after) in [(5, " world", "hello world"), (7, "X", "hello wXrld"), (3, "p me", "help meXrld")] {
-        let options = WriteOptions { offset, ..WriteOptions::default() };
-        files.write(&path("/h"), &options, pieces(bytes), true).await.unwrap();
+    let added = fixture
+        .content
+        .add_bytes(
+            &b"hello"[..],
+            AddOptions {
+                pin: false,
+                ..AddOptions::default()
+            },
+        )
+        .await
+        .unwrap();
+    files
+        .cp(
+            &format!("/ipfs/{}", added.cid),
+            &path("/h"),
+            &CpOptions::default(),
+            true,
+        )
+        .await
+        .unwrap();
+    for (offset, bytes, after) in [
+        (5, " world", "hello world"),
+        (7, "X", "hello wXrld"),
+        (3, "p me", "help meXrld"),
+    ] {
+        let options = WriteOptions {
+            offset,
+            ..WriteOptions::default()
+        };
+        files
+            .write(&path("/h"), &options, pieces(bytes), true)
+            .await
+            .unwrap();
         assert_eq!(get(&files, "/h").await, after.as_bytes());
     }
-    let options = WriteOptions { offset: 10_000, create: true, ..WriteOptions::default() };
-    files.write(&path("/sparse"), &options, pieces("end"), true).await.unwrap();
-    assert_eq!(get(&files, "/sparse").await, [&[0; 10_000][..], b"end"].concat());
-    let far = WriteOptions { offset: u64::MAX - 1, create: true, ..WriteOptions::default() };
-    let refused = files.write(&path("/far"), &far, pieces("end"), true).await.unwrap_err();
-    assert!(matches!(refused, ContentError::Mfs(MfsError::Gap { .. })), "{refused}");
+    let options = WriteOptions {
+        offset: 10_000,
+        create: true,
+        ..WriteOptions::default()
+    };
+    files
+        .write(&path("/sparse"), &options, pieces("end"), true)
+        .await
+        .unwrap();
+    assert_eq!(
+        get(&files, "/sparse").await,
+        [&[0; 10_000][..], b"end"].concat()
+    );
+    let far = WriteOptions {
+        offset: u64::MAX - 1,
+        create: true,
+        ..WriteOptions::default()
+    };
+    let refused = files
+        .write(&path("/far"), &far, pieces("end"), true)
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(refused, ContentError::Mfs(MfsError::Gap { .. })),
+        "{refused}"
+    );
 }
 
 /// A gap of zeros costs only its distinct blocks, and gives the same DAG as appending each chunk.
@@ -300,23 +643,72 @@ async fn writing_far_past_the_end_is_fast() {
     let fixture = fixture();
     let files = fixture.files();
     for (version, offset, cid) in [
-        ("0", 712_704, "QmWDtFU1sPmJbioCLfHQwdsHQWWA9jkAMgNKnkHiHt2a4o"),
-        ("0", 712_705, "QmZaJFxzTzzZAwwvEung2qduzr8wqJUU2ywUAQoQJqAVFH"),
-        ("0", 123_456_789, "QmdF7fZA5FLqU2L4WRWJmQ3FG3hwE9patcuFsgPUNhKM3w"),
-        ("0", 1_000_000_000, "QmfB3RsVBHuEWgCxFYDyryq9G2BdMEKoHtWJihwvgeZBu9"),
-        ("1", 712_705, "bafybeihl3gkuhmablxoeim7jutna6gujmdrscroqjryeyarkqjtbaxmc4m"),
-        ("1", 123_456_789, "bafybeie23n4qq7edb5d2u7lcan66d6syxw3e2kh25twvmx6udx4664aadm"),
+        (
+            "0",
+            712_704,
+            "QmWDtFU1sPmJbioCLfHQwdsHQWWA9jkAMgNKnkHiHt2a4o",
+        ),
+        (
+            "0",
+            712_705,
+            "QmZaJFxzTzzZAwwvEung2qduzr8wqJUU2ywUAQoQJqAVFH",
+        ),
+        (
+            "0",
+            123_456_789,
+            "QmdF7fZA5FLqU2L4WRWJmQ3FG3hwE9patcuFsgPUNhKM3w",
+        ),
+        (
+            "0",
+            1_000_000_000,
+            "QmfB3RsVBHuEWgCxFYDyryq9G2BdMEKoHtWJihwvgeZBu9",
+        ),
+        (
+            "1",
+            712_705,
+            "bafybeihl3gkuhmablxoeim7jutna6gujmdrscroqjryeyarkqjtbaxmc4m",
+        ),
+        (
+            "1",
+            123_456_789,
+            "bafybeie23n4qq7edb5d2u7lcan66d6syxw3e2kh25twvmx6udx4664aadm",
+        ),
     ] {
         let at = format!("/{version}-{offset}");
-        let options = WriteOptions { offset, create: true, style: style(version, "-"), ..WriteOptions::default() };
-        files.write(&path(&at), &options, pieces("x"), true).await.unwrap();
-        assert_eq!(files.stat(&at, false).await.unwrap().cid.to_string(), cid, "{at}");
+        let options = WriteOptions {
+            offset,
+            create: true,
+            style: style(version, "-"),
+            ..WriteOptions::default()
+        };
+        files
+            .write(&path(&at), &options, pieces("x"), true)
+            .await
+            .unwrap();
+        assert_eq!(
+            files.stat(&at, false).await.unwrap().cid.to_string(),
+            cid,
+            "{at}"
+        );
     }
-    let far = WriteOptions { offset: 1 << 40, create: true, ..WriteOptions::default() };
-    files.write(&path("/far"), &far, pieces("end"), true).await.unwrap();
+    let far = WriteOptions {
+        offset: 1 << 40,
+        create: true,
+        ..WriteOptions::default()
+    };
+    files
+        .write(&path("/far"), &far, pieces("end"), true)
+        .await
+        .unwrap();
     assert_eq!(files.stat("/far", false).await.unwrap().size, (1 << 40) + 3);
-    let end = files.read(&path("/far"), (1 << 40) - 2, None).await.unwrap();
-    assert_eq!(end.try_collect::<Vec<_>>().await.unwrap().concat(), b"\0\0end");
+    let end = files
+        .read(&path("/far"), (1 << 40) - 2, None)
+        .await
+        .unwrap();
+    assert_eq!(
+        end.try_collect::<Vec<_>>().await.unwrap().concat(),
+        b"\0\0end"
+    );
 }
 
 /// Writes of one file are serialised, writes of other files are not, and readers see consistent trees.
@@ -329,7 +721,10 @@ async fn concurrent_writes_lose_nothing() {
     let writer = {
         let files = files.clone();
         let body = tokio_stream::wrappers::ReceiverStream::new(held);
-        let options = WriteOptions { create: true, ..WriteOptions::default() };
+        let options = WriteOptions {
+            create: true,
+            ..WriteOptions::default()
+        };
         async move { files.write(&path("/slow"), &options, body, true).await }
     };
     let others = async {
@@ -337,15 +732,24 @@ async fn concurrent_writes_lose_nothing() {
         let appends = (0..20u64).map(|n| {
             let files = files.clone();
             async move {
-                let options = WriteOptions { offset: n * 4, ..WriteOptions::default() };
-                files.write(&path("/log"), &options, pieces(format!("{n:>4}")), true).await.unwrap();
+                let options = WriteOptions {
+                    offset: n * 4,
+                    ..WriteOptions::default()
+                };
+                files
+                    .write(&path("/log"), &options, pieces(format!("{n:>4}")), true)
+                    .await
+                    .unwrap();
                 put(&files, &format!("/dir/{n}"), "x").await;
                 names(&files, "/dir").await.len()
             }
         });
         let seen: Vec<usize> = stream::iter(appends).buffer_unordered(20).collect().await;
         assert!(seen.iter().all(|n| (1..=20).contains(n)));
-        assert!(!names(&files, "/").await.contains(&"slow".to_string()), "half a file is not seen");
+        assert!(
+            !names(&files, "/").await.contains(&"slow".to_string()),
+            "half a file is not seen"
+        );
         slow.send(Ok(Bytes::from_static(b"two"))).await.unwrap();
         drop(slow);
     };
@@ -366,11 +770,20 @@ async fn concurrent_writes_lose_nothing() {
     let replacing = async {
         body.send(Ok(Bytes::from_static(b"late"))).await.unwrap();
         body.send(Ok(Bytes::new())).await.unwrap();
-        assert!(files.rm(&["/slow".into()], false, false).await.unwrap().is_empty());
+        assert!(
+            files
+                .rm(&["/slow".into()], false, false)
+                .await
+                .unwrap()
+                .is_empty()
+        );
         drop(body);
     };
     let (written, ()) = tokio::join!(writer, replacing);
-    assert!(matches!(written, Err(ContentError::Mfs(MfsError::Changed { .. }))));
+    assert!(matches!(
+        written,
+        Err(ContentError::Mfs(MfsError::Changed { .. }))
+    ));
 }
 
 #[tokio::test]
@@ -379,15 +792,38 @@ async fn stat_reports_type_and_local_size() {
     let files = fixture.files();
     put(&files, "/d/f", "content").await;
     let stat = files.stat("/d", true).await.unwrap();
-    assert_eq!((stat.kind, stat.size, stat.links), (crate::content::EntryKind::Directory, 0, 1));
+    assert_eq!(
+        (stat.kind, stat.size, stat.links),
+        (crate::content::EntryKind::Directory, 0, 1)
+    );
     let bytes = stat.cumulative_size;
     assert_eq!(stat.local, Some((true, bytes)));
     let leaf = files.stat("/d/f", false).await.unwrap();
-    let below = crate::dag::links(&leaf.cid, &fixture.content.block_get(&leaf.cid).await.unwrap()).unwrap()[0];
-    fixture.content.repo().blocks().remove(vec![below]).await.unwrap();
+    let below = crate::dag::links(
+        &leaf.cid,
+        &fixture.content.block_get(&leaf.cid).await.unwrap(),
+    )
+    .unwrap()[0];
+    fixture
+        .content
+        .repo()
+        .blocks()
+        .remove(vec![below])
+        .await
+        .unwrap();
     let stat = files.stat("/d", true).await.unwrap();
-    assert!(stat.local.is_some_and(|(all, here)| !all && here > 0 && here < bytes), "{stat:?}");
-    assert_eq!(files.stat(&format!("/ipfs/{}/f", stat.cid), false).await.unwrap(), leaf);
+    assert!(
+        stat.local
+            .is_some_and(|(all, here)| !all && here > 0 && here < bytes),
+        "{stat:?}"
+    );
+    assert_eq!(
+        files
+            .stat(&format!("/ipfs/{}/f", stat.cid), false)
+            .await
+            .unwrap(),
+        leaf
+    );
 }
 
 /// Every operation produces the same root as boxo's MFS: chunk sizes, trickle DAGs, CID versions and attributes.
@@ -395,30 +831,80 @@ async fn stat_reports_type_and_local_size() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn every_root_equals_boxos() {
     let fixture = fixture();
-    for line in include_str!("vectors.txt").lines().filter(|line| !line.starts_with('#')) {
+    for line in include_str!("vectors.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+    {
         let (cid, operation) = line.split_once(' ').unwrap();
-        run(&fixture.content, operation).await.unwrap_or_else(|error| panic!("{operation}: {error}"));
-        assert_eq!(fixture.files().root().unwrap().to_string(), cid, "{operation}");
+        run(&fixture.content, operation)
+            .await
+            .unwrap_or_else(|error| panic!("{operation}: {error}"));
+        assert_eq!(
+            fixture.files().root().unwrap().to_string(),
+            cid,
+            "{operation}"
+        );
     }
     let stat = fixture.files().stat("/deep", false).await.unwrap();
     assert_eq!(stat.size, 67_000_000);
-    assert_eq!(fixture.content.repo().blocks().verify().await.unwrap().damaged, []);
+    assert_eq!(
+        fixture
+            .content
+            .repo()
+            .blocks()
+            .verify()
+            .await
+            .unwrap()
+            .damaged,
+        []
+    );
 }
 
 /// Stores a node of a file, without a declared size.
 async fn file_node(content: &Content, data: &'static str, children: &[(Cid, u64)]) -> Cid {
     let mut message = UnixFs::new(DataType::File);
-    (message.data, message.blocksizes) = (Some(data.into()), children.iter().map(|child| child.1).collect());
-    let links = children.iter().map(|child| PbLink { cid: child.0, name: Vec::new(), tsize: 0 }).collect();
-    let format = BlockFormat { codec: Codec::DagPb, hash: Hash::Sha2_256, version: 1 };
-    content.block_put(PbNode { data: Some(message.encode().into()), links }.encode(), format, false).await.unwrap()
+    (message.data, message.blocksizes) = (
+        Some(data.into()),
+        children.iter().map(|child| child.1).collect(),
+    );
+    let links = children
+        .iter()
+        .map(|child| PbLink {
+            cid: child.0,
+            name: Vec::new(),
+            tsize: 0,
+        })
+        .collect();
+    let format = BlockFormat {
+        codec: Codec::DagPb,
+        hash: Hash::Sha2_256,
+        version: 1,
+    };
+    content
+        .block_put(
+            PbNode {
+                data: Some(message.encode().into()),
+                links,
+            }
+            .encode(),
+            format,
+            false,
+        )
+        .await
+        .unwrap()
 }
 
 /// Reads a file as Kubo does, which skips the data of a node with links.
 async fn leaves_of(content: &Content, cid: Cid) -> Vec<u8> {
     let block = content.block_get(&cid).await.unwrap();
-    let UnixFsNode::File(node) = UnixFsNode::decode(&cid, &block).unwrap() else { panic!("{cid} is no file") };
-    let mut bytes = if node.children.is_empty() { node.data.to_vec() } else { Vec::new() };
+    let UnixFsNode::File(node) = UnixFsNode::decode(&cid, &block).unwrap() else {
+        panic!("{cid} is no file")
+    };
+    let mut bytes = if node.children.is_empty() {
+        node.data.to_vec()
+    } else {
+        Vec::new()
+    };
     for (child, _) in node.children {
         bytes.extend(Box::pin(leaves_of(content, child)).await);
     }
@@ -441,14 +927,34 @@ async fn a_file_of_any_shape_grows_by_leaves() {
     ];
     for root in roots {
         let name = format!("/{root}");
-        files.cp(&format!("/ipfs/{root}"), &path(&name), &CpOptions::default(), true).await.unwrap();
+        files
+            .cp(
+                &format!("/ipfs/{root}"),
+                &path(&name),
+                &CpOptions::default(),
+                true,
+            )
+            .await
+            .unwrap();
         let mut expected = get(&files, &name).await;
         let offset = expected.len() as u64;
-        assert_eq!(content.node_stat(&root.into()).await.unwrap().size, Some(offset));
-        let options = WriteOptions { offset, ..WriteOptions::default() };
-        files.write(&path(&name), &options, pieces("def"), true).await.unwrap();
+        assert_eq!(
+            content.node_stat(&root.into()).await.unwrap().size,
+            Some(offset)
+        );
+        let options = WriteOptions {
+            offset,
+            ..WriteOptions::default()
+        };
+        files
+            .write(&path(&name), &options, pieces("def"), true)
+            .await
+            .unwrap();
         expected.extend(b"def");
         assert_eq!(get(&files, &name).await, expected);
-        assert_eq!(leaves_of(content, files.stat(&name, false).await.unwrap().cid).await, expected);
+        assert_eq!(
+            leaves_of(content, files.stat(&name, false).await.unwrap().cid).await,
+            expected
+        );
     }
 }

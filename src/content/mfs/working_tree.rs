@@ -38,7 +38,14 @@ pub(super) struct WorkingTree {
 impl WorkingTree {
     /// The tree of `root`; `params` format new nodes.
     pub(super) fn new(source: BlockSource, params: ImportParams, root: Cid) -> Self {
-        WorkingTree { source, params, root, new_blocks: HashMap::new(), new_bytes: 0, measured: HashMap::new() }
+        WorkingTree {
+            source,
+            params,
+            root,
+            new_blocks: HashMap::new(),
+            new_bytes: 0,
+            measured: HashMap::new(),
+        }
     }
 
     /// The current root.
@@ -89,8 +96,13 @@ impl WorkingTree {
         let mut nodes = vec![self.root];
         for (depth, name) in names.iter().enumerate() {
             let found = match self.find(&nodes[depth], name).await {
-                Err(ContentError::Dag(DagError::NotADirectory { .. } | DagError::NotUnixFs { .. })) => {
-                    return Err(MfsError::NotADirectory { path: shown(&names[..depth]) }.into());
+                Err(ContentError::Dag(
+                    DagError::NotADirectory { .. } | DagError::NotUnixFs { .. },
+                )) => {
+                    return Err(MfsError::NotADirectory {
+                        path: shown(&names[..depth]),
+                    }
+                    .into());
                 }
                 found => found?,
             };
@@ -109,21 +121,33 @@ impl WorkingTree {
 
     /// The node at a path; an error when it does not exist.
     pub(super) async fn at(&self, names: &[String]) -> Result<Cid, ContentError> {
-        Ok(self.lookup(names).await?.ok_or_else(|| MfsError::missing(names, ""))?)
+        Ok(self
+            .lookup(names)
+            .await?
+            .ok_or_else(|| MfsError::missing(names, ""))?)
     }
 
     /// The directory at a path.
     pub(super) async fn dir(&self, names: &[String]) -> Result<Cid, ContentError> {
         let cid = self.at(names).await?;
-        if self.node(&cid).await?.is_dir() { Ok(cid) } else { Err(not_a_dir(names)) }
+        if self.node(&cid).await?.is_dir() {
+            Ok(cid)
+        } else {
+            Err(not_a_dir(names))
+        }
     }
 
     /// The parent directory of a path.
     pub(super) async fn parent_dir(&self, path: &FilesPath) -> Result<Cid, ContentError> {
         self.dir(path.parent()).await.map_err(|error| match error {
             ContentError::Mfs(MfsError::NotFound { .. }) => {
-                let hint = MfsError::content_hint(path.names()).unwrap_or("; make it by 'files mkdir -p'");
-                MfsError::NotFound { path: shown(path.parent()), hint }.into()
+                let hint =
+                    MfsError::content_hint(path.names()).unwrap_or("; make it by 'files mkdir -p'");
+                MfsError::NotFound {
+                    path: shown(path.parent()),
+                    hint,
+                }
+                .into()
             }
             error => error,
         })
@@ -133,7 +157,9 @@ impl WorkingTree {
     pub(super) async fn put(&mut self, names: &[String], cid: Cid) -> Result<(), ContentError> {
         let bytes = self.get(&cid).await?;
         let node = FsNode::decode(&cid, &bytes)?;
-        let tsize = node.links().iter().fold(bytes.len() as u64, |sum, link| sum.saturating_add(link.tsize));
+        let tsize = node.links().iter().fold(bytes.len() as u64, |sum, link| {
+            sum.saturating_add(link.tsize)
+        });
         self.set(names, Some((cid, tsize))).await
     }
 
@@ -143,8 +169,14 @@ impl WorkingTree {
     }
 
     /// Updates an entry and every directory up to the root.
-    async fn set(&mut self, names: &[String], mut put: Option<(Cid, u64)>) -> Result<(), ContentError> {
-        let dirs = self.resolve_prefix(&names[..names.len().saturating_sub(1)]).await?;
+    async fn set(
+        &mut self,
+        names: &[String],
+        mut put: Option<(Cid, u64)>,
+    ) -> Result<(), ContentError> {
+        let dirs = self
+            .resolve_prefix(&names[..names.len().saturating_sub(1)])
+            .await?;
         if dirs.len() < names.len() {
             return Err(MfsError::missing(&names[..dirs.len()], "").into());
         }
@@ -154,7 +186,10 @@ impl WorkingTree {
                 Some((cid, tsize)) => Edit::put(params, dir, name.as_bytes(), cid, tsize)?,
                 None => Edit::remove(params, dir, name.as_bytes())?,
             };
-            put = Some(self.run(edit.knowing(self.measured.get(&dir).copied().unwrap_or(0))).await?);
+            put = Some(
+                self.run(edit.knowing(self.measured.get(&dir).copied().unwrap_or(0)))
+                    .await?,
+            );
         }
         if let Some((root, _)) = put.filter(|_| !names.is_empty()) {
             self.root = root;
@@ -170,14 +205,22 @@ impl WorkingTree {
             }
             let this = &*self;
             let get = |cid: Cid| async move { Ok::<_, ContentError>((cid, this.get(&cid).await?)) };
-            let got: Vec<(Cid, Bytes)> =
-                stream::iter(needs).map(get).buffered(CONCURRENT_FETCHES).try_collect().await?;
-            got.iter().try_for_each(|(cid, bytes)| edit.feed(cid, bytes))?;
+            let got: Vec<(Cid, Bytes)> = stream::iter(needs)
+                .map(get)
+                .buffered(CONCURRENT_FETCHES)
+                .try_collect()
+                .await?;
+            got.iter()
+                .try_for_each(|(cid, bytes)| edit.feed(cid, bytes))?;
         }
-        let unfinished =
-            || ContentError::Internal { what: "a directory's change needs nothing and is not done".into() };
+        let unfinished = || ContentError::Internal {
+            what: "a directory's change needs nothing and is not done".into(),
+        };
         let edited = edit.finish().ok_or_else(unfinished)?;
-        edited.blocks.into_iter().for_each(|block| self.add_block(block));
+        edited
+            .blocks
+            .into_iter()
+            .for_each(|block| self.add_block(block));
         if let Some(bytes) = edited.at_least {
             self.measured.insert(edited.cid, bytes);
         }
@@ -188,8 +231,12 @@ impl WorkingTree {
     pub(super) fn tidy(&mut self) {
         if self.new_bytes > MAX_NEW_BYTES {
             let reachable = self.take_reachable();
-            self.new_blocks = reachable.into_iter().map(|block| (*block.block.cid(), block)).collect();
-            self.measured.retain(|cid, _| self.new_blocks.contains_key(cid));
+            self.new_blocks = reachable
+                .into_iter()
+                .map(|block| (*block.block.cid(), block))
+                .collect();
+            self.measured
+                .retain(|cid, _| self.new_blocks.contains_key(cid));
             self.new_bytes = 0;
         }
     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 
 use super::{
-    Mfs, MfsError, NodeStyle, TreeState, block_buffer::BlockBuffer, dag_modifier::DagModifier, node::FsNode,
-    path::FilesPath, working_tree::WorkingTree,
+    Mfs, MfsError, NodeStyle, TreeState, block_buffer::BlockBuffer, dag_modifier::DagModifier,
+    node::FsNode, path::FilesPath, working_tree::WorkingTree,
 };
 use crate::{
     base::{Cid, LinkedBlock},
@@ -59,8 +59,16 @@ impl<'a> FileWriteLock<'a> {
             let mut released = pin!(state.written.notified());
             // Registered before the check, so that no notification is missed.
             released.as_mut().enable();
-            if state.writing.lock().unwrap_or_else(PoisonError::into_inner).insert(path.clone()) {
-                return FileWriteLock { state, path: path.clone() };
+            if state
+                .writing
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(path.clone())
+            {
+                return FileWriteLock {
+                    state,
+                    path: path.clone(),
+                };
             }
             released.await;
         }
@@ -69,7 +77,11 @@ impl<'a> FileWriteLock<'a> {
 
 impl Drop for FileWriteLock<'_> {
     fn drop(&mut self) {
-        self.state.writing.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.path);
+        self.state
+            .writing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&self.path);
         self.state.written.notify_waiters();
     }
 }
@@ -84,7 +96,8 @@ impl Mfs {
         source: impl Stream<Item = io::Result<Bytes>> + Send,
         flush: bool,
     ) -> Result<(), ContentError> {
-        self.write_in_mode(path, options, WriteMode::default(), source, flush).await
+        self.write_in_mode(path, options, WriteMode::default(), source, flush)
+            .await
     }
 
     /// As [`Mfs::write`]. Concurrent appends all take effect, and of concurrent exclusive writes only one does.
@@ -102,9 +115,19 @@ impl Mfs {
         let view = self.view()?;
         let before = self.writable(&view, path, options).await?;
         let node = match before {
-            Some(_) if mode.exclusive => return Err(MfsError::Exists { path: path.to_string(), force: false }.into()),
+            Some(_) if mode.exclusive => {
+                return Err(MfsError::Exists {
+                    path: path.to_string(),
+                    force: false,
+                }
+                .into());
+            }
             Some(cid) => view.node(&cid).await?,
-            None => FsNode::empty(options.style.params()?, DataType::File, Attributes::default()),
+            None => FsNode::empty(
+                options.style.params()?,
+                DataType::File,
+                Attributes::default(),
+            ),
         };
         drop(view);
 
@@ -122,7 +145,10 @@ impl Mfs {
             }
             tx.tree.parent_dir(path).await?;
             if tx.tree.lookup(path.names()).await? != before {
-                return Err(MfsError::Changed { path: path.to_string() }.into());
+                return Err(MfsError::Changed {
+                    path: path.to_string(),
+                }
+                .into());
             }
             if before != Some(cid) {
                 tx.tree.put(path.names(), cid).await?;
@@ -140,13 +166,21 @@ impl Mfs {
         options: &WriteOptions,
     ) -> Result<Option<Cid>, ContentError> {
         if path.names_directory() {
-            return Err(MfsError::NotAFile { path: path.to_string() }.into());
+            return Err(MfsError::NotAFile {
+                path: path.to_string(),
+            }
+            .into());
         }
         let found = view.lookup(path.names()).await?;
         match found {
-            Some(cid) if !view.node(&cid).await?.is_file() => Err(MfsError::NotAFile { path: path.to_string() }.into()),
+            Some(cid) if !view.node(&cid).await?.is_file() => Err(MfsError::NotAFile {
+                path: path.to_string(),
+            }
+            .into()),
             Some(cid) => Ok(Some(cid)),
-            None if !options.create => Err(MfsError::missing(path.names(), "; --create makes it").into()),
+            None if !options.create => {
+                Err(MfsError::missing(path.names(), "; --create makes it").into())
+            }
             None if options.parents => Ok(None),
             None => view.parent_dir(path).await.map(|_| None),
         }
@@ -168,7 +202,9 @@ async fn fill(
     let mut left = options.count.unwrap_or(u64::MAX);
     let mut source = pin!(source);
     while left > 0 {
-        let Some(piece) = source.next().await else { break };
+        let Some(piece) = source.next().await else {
+            break;
+        };
         let mut piece = piece.map_err(ContentError::Input)?;
         piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         left -= piece.len() as u64;

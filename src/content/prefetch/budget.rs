@@ -31,8 +31,15 @@ impl Default for PrefetchBudget {
 impl Content {
     /// For a reader of several roots: fetches the missing ones after the first, with the small DAGs below them if it reads
     /// those `whole`. The reader meets every error itself.
-    pub(in crate::content) fn prefetch_roots(&self, roots: &[Cid], whole: bool) -> Option<BoxFuture<'static, ()>> {
-        let later = roots.get(1..).filter(|later| !later.is_empty() && self.exchange.is_some())?.to_vec();
+    pub(in crate::content) fn prefetch_roots(
+        &self,
+        roots: &[Cid],
+        whole: bool,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let later = roots
+            .get(1..)
+            .filter(|later| !later.is_empty() && self.exchange.is_some())?
+            .to_vec();
         let (content, budget) = (self.clone(), PrefetchBudget::default());
         let fetch = move |root: Cid| {
             let (content, budget) = (content.clone(), budget.clone());
@@ -44,14 +51,25 @@ impl Content {
                 }
             }
         };
-        Some(stream::iter(later).for_each_concurrent(CONCURRENT_ROOTS, fetch).boxed())
+        Some(
+            stream::iter(later)
+                .for_each_concurrent(CONCURRENT_ROOTS, fetch)
+                .boxed(),
+        )
     }
 
     /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the budget; a link to a stored
     /// block counts as complete. Errors when more arrives than the links declare. Nothing is synced or protected.
-    pub(crate) async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {
+    pub(crate) async fn prefetch(
+        &self,
+        root: Cid,
+        budget: &PrefetchBudget,
+    ) -> Result<(), ContentError> {
         let (source, mut missing) = (self.source(root), 0u64);
-        for (cid, bytes) in open(&source.clone().reading(), root, Follow::Links).await?.1 {
+        for (cid, bytes) in open(&source.clone().reading(), root, Follow::Links)
+            .await?
+            .1
+        {
             if !source.blocks.has(&cid).await? {
                 missing = missing.saturating_add(if bytes == 0 { u64::MAX } else { bytes });
             }
@@ -63,6 +81,12 @@ impl Content {
             return Ok(());
         }
         let _share = budget.0.acquire_many(missing as u32).await;
-        fetch_all(&source.with_fetch_limit(missing), root, None, &PinProgress::default()).await
+        fetch_all(
+            &source.with_fetch_limit(missing),
+            root,
+            None,
+            &PinProgress::default(),
+        )
+        .await
     }
 }

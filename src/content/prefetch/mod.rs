@@ -16,8 +16,13 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::budget::PrefetchBudget;
-use self::window::{FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES};
-use super::{ContentError, block_source::BlockSource, links::check_pending_links, read::node, tree::MAX_DEPTH};
+use self::window::{
+    FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES,
+};
+use super::{
+    ContentError, block_source::BlockSource, links::check_pending_links, read::node,
+    tree::MAX_DEPTH,
+};
 use crate::{
     base::{Cid, Codec, time},
     dag::{
@@ -61,14 +66,21 @@ struct ReadProgress {
 
 impl BlockPrefetch {
     pub(super) fn new(root: Cid, follow: Follow) -> Self {
-        BlockPrefetch { root, follow, reader: Arc::default(), task: OnceLock::new() }
+        BlockPrefetch {
+            root,
+            follow,
+            reader: Arc::default(),
+            task: OnceLock::new(),
+        }
     }
 
     /// Counts a block that the reader got from `source`, and starts the prefetch after the first missing one.
     pub(super) fn count(&self, source: &BlockSource, bytes: u64) {
         let bytes = bytes.max(MIN_BLOCK_BYTES);
         let before = self.reader.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let Some(session) = source.unpaced_session() else { return };
+        let Some(session) = source.unpaced_session() else {
+            return;
+        };
         self.task.get_or_init(|| {
             let (source, reader, root, follow) =
                 (source.without_prefetch(), self.reader.clone(), self.root, self.follow);
@@ -84,15 +96,36 @@ impl BlockPrefetch {
     }
 }
 
-async fn run(source: &BlockSource, reader: &ReadProgress, root: Cid, follow: Follow) -> Result<(), ContentError> {
-    let Some(session) = source.unpaced_session() else { return Ok(()) };
+async fn run(
+    source: &BlockSource,
+    reader: &ReadProgress,
+    root: Cid,
+    follow: Follow,
+) -> Result<(), ContentError> {
+    let Some(session) = source.unpaced_session() else {
+        return Ok(());
+    };
     // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the depth.
-    let levels = if let Follow::Levels(levels) = follow { MAX_DEPTH.min(levels as usize) } else { MAX_DEPTH };
-    let (mut window, mut coming) = (PrefetchWindow::new(root, levels, time::now()), FuturesUnordered::new());
+    let levels = if let Follow::Levels(levels) = follow {
+        MAX_DEPTH.min(levels as usize)
+    } else {
+        MAX_DEPTH
+    };
+    let (mut window, mut coming) = (
+        PrefetchWindow::new(root, levels, time::now()),
+        FuturesUnordered::new(),
+    );
     loop {
         let read = reader.bytes.load(Ordering::Relaxed);
-        let PrefetchStep { fetch: requests, open: node } = window.step(read, session.block_bytes() as u64, time::now());
-        coming.extend(requests.into_iter().map(|(position, cid)| fetch(source, cid).map(|block| (position, block))));
+        let PrefetchStep {
+            fetch: requests,
+            open: node,
+        } = window.step(read, session.block_bytes() as u64, time::now());
+        coming.extend(
+            requests
+                .into_iter()
+                .map(|(position, cid)| fetch(source, cid).map(|block| (position, block))),
+        );
         let mut arrived = None;
         if let Some((position, cid)) = node {
             let (bytes, links) = open(source, cid, follow).await?;
@@ -107,7 +140,10 @@ async fn run(source: &BlockSource, reader: &ReadProgress, root: Cid, follow: Fol
             }
         }
         // All that have arrived share one pass over the window.
-        while let Some((position, block)) = arrived.take().or_else(|| coming.next().now_or_never().flatten()) {
+        while let Some((position, block)) = arrived
+            .take()
+            .or_else(|| coming.next().now_or_never().flatten())
+        {
             window.arrived(position, block?);
         }
     }
@@ -120,28 +156,58 @@ async fn fetch(source: &BlockSource, cid: Cid) -> Result<FetchedBlock, ContentEr
     let is_leaf = source.blocks.claim_leaves([&cid])[0].is_some()
         || Codec::from(cid.codec()) == Codec::Raw
         || source.blocks.transit().has_leaf(&cid);
-    Ok(FetchedBlock { cid, bytes, was_missing, is_leaf })
+    Ok(FetchedBlock {
+        cid,
+        bytes,
+        was_missing,
+        is_leaf,
+    })
 }
 
 /// The bytes that a stored block counts for, and the links to follow.
-async fn open(source: &BlockSource, cid: Cid, follow: Follow) -> Result<(u64, Vec<SizedLink>), ContentError> {
+async fn open(
+    source: &BlockSource,
+    cid: Cid,
+    follow: Follow,
+) -> Result<(u64, Vec<SizedLink>), ContentError> {
     let bytes = source.get(&cid).await?;
     let links = match follow {
         Follow::Links | Follow::Levels(_) if Codec::from(cid.codec()) == Codec::DagPb => {
-            PbNode::decode_shared(&bytes)?.links.into_iter().map(|link| (link.cid, link.tsize)).collect()
+            PbNode::decode_shared(&bytes)?
+                .links
+                .into_iter()
+                .map(|link| (link.cid, link.tsize))
+                .collect()
         }
-        Follow::Links | Follow::Levels(_) => dag::links(&cid, &bytes)?.into_iter().map(|cid| (cid, 0)).collect(),
+        Follow::Links | Follow::Levels(_) => dag::links(&cid, &bytes)?
+            .into_iter()
+            .map(|cid| (cid, 0))
+            .collect(),
         Follow::Entries => match node(source, &cid, &bytes).await? {
-            UnixFsNode::Directory(entries) => entries.into_iter().map(|entry| (entry.cid, entry.tsize)).collect(),
+            UnixFsNode::Directory(entries) => entries
+                .into_iter()
+                .map(|entry| (entry.cid, entry.tsize))
+                .collect(),
             // Its reader has a window of its own, and gets the blocks without a read from the store.
-            UnixFsNode::File(file) if file.size > WINDOW_BYTES => return Ok((file.size, Vec::new())),
+            UnixFsNode::File(file) if file.size > WINDOW_BYTES => {
+                return Ok((file.size, Vec::new()));
+            }
             UnixFsNode::File(file) => file.children,
             UnixFsNode::Symlink(_) => Vec::new(),
         },
         Follow::Shards => {
             // Most of the size below a shard is in entries, which are not fetched.
-            let shard = |(_, slot)| if let Slot::Shard { cid, .. } = slot { Some((cid, 0)) } else { None };
-            Shard::decode(&cid, &bytes)?.numbered().filter_map(shard).collect()
+            let shard = |(_, slot)| {
+                if let Slot::Shard { cid, .. } = slot {
+                    Some((cid, 0))
+                } else {
+                    None
+                }
+            };
+            Shard::decode(&cid, &bytes)?
+                .numbered()
+                .filter_map(shard)
+                .collect()
         }
     };
     Ok((bytes.len() as u64, links))

@@ -67,7 +67,10 @@ pub(super) struct PrefetchWindow {
 
 impl PrefetchWindow {
     pub(super) fn new(root: Cid, levels: usize, now: Instant) -> Self {
-        let parts = BTreeMap::from([(vec![usize::MAX], WindowPart::Links(vec![(root, 0)].into_iter().enumerate()))]);
+        let parts = BTreeMap::from([(
+            vec![usize::MAX],
+            WindowPart::Links(vec![(root, 0)].into_iter().enumerate()),
+        )]);
         PrefetchWindow {
             parts,
             passed: 0,
@@ -92,16 +95,26 @@ impl PrefetchWindow {
             first.remove();
         }
         let (recent, since) = self.recent;
-        self.recent = (recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(), now);
-        let (end, queue) = (read.min(self.passed) + WINDOW_BYTES, LEAST_QUEUE_BYTES.max(self.recent.0 as u64));
-        let has_capacity = |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
-        let (mut offset, mut step, mut requested) = (self.passed, PrefetchStep::default(), Vec::new());
+        self.recent = (
+            recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(),
+            now,
+        );
+        let (end, queue) = (
+            read.min(self.passed) + WINDOW_BYTES,
+            LEAST_QUEUE_BYTES.max(self.recent.0 as u64),
+        );
+        let has_capacity =
+            |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
+        let (mut offset, mut step, mut requested) =
+            (self.passed, PrefetchStep::default(), Vec::new());
         for (position, part) in &mut self.parts {
             if !has_capacity(offset, self.requests, self.queued) {
                 break;
             }
             match part {
-                WindowPart::Requested(bytes) | WindowPart::Done(bytes) => offset = add(offset, *bytes),
+                WindowPart::Requested(bytes) | WindowPart::Done(bytes) => {
+                    offset = add(offset, *bytes)
+                }
                 WindowPart::Closed(cid) => {
                     step.open = Some((position.clone(), **cid));
                     break;
@@ -114,7 +127,11 @@ impl PrefetchWindow {
                         if !self.seen.insert(&cid) {
                             continue;
                         }
-                        let bytes = if declared == 0 { usual } else { declared.min(CHUNK_BYTES) };
+                        let bytes = if declared == 0 {
+                            usual
+                        } else {
+                            declared.min(CHUNK_BYTES)
+                        };
                         (offset, self.requests, self.queued) =
                             (add(offset, bytes), self.requests + 1, self.queued + bytes);
                         let position = [&position[..position.len() - 1], &[number]].concat();
@@ -130,7 +147,11 @@ impl PrefetchWindow {
 
     /// Takes a block of [`PrefetchStep::fetch`].
     pub(super) fn arrived(&mut self, position: Position, block: FetchedBlock) {
-        let part = if block.is_leaf { WindowPart::Done(block.bytes) } else { WindowPart::Closed(block.cid.into()) };
+        let part = if block.is_leaf {
+            WindowPart::Done(block.bytes)
+        } else {
+            WindowPart::Closed(block.cid.into())
+        };
         if let Some(WindowPart::Requested(bytes)) = self.parts.insert(position, part) {
             (self.requests, self.queued) = (self.requests - 1, self.queued - bytes);
         }
@@ -143,8 +164,10 @@ impl PrefetchWindow {
     pub(super) fn opened(&mut self, position: Position, bytes: u64, links: Vec<SizedLink>) {
         if !links.is_empty() && position.len() <= self.levels {
             self.links += links.len();
-            self.parts
-                .insert([&position[..], &[usize::MAX]].concat(), WindowPart::Links(links.into_iter().enumerate()));
+            self.parts.insert(
+                [&position[..], &[usize::MAX]].concat(),
+                WindowPart::Links(links.into_iter().enumerate()),
+            );
         }
         self.parts.insert(position, WindowPart::Done(bytes));
     }
@@ -160,19 +183,33 @@ mod tests {
     const BLOCK: u64 = WINDOW_BYTES / 8;
 
     fn cids(numbers: Range<u8>) -> Vec<Cid> {
-        numbers.map(|n| Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&[n]).unwrap())).collect()
+        numbers
+            .map(|n| Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&[n]).unwrap()))
+            .collect()
     }
 
     fn links(numbers: Range<u8>, declared: u64) -> Vec<SizedLink> {
-        cids(numbers).into_iter().map(|cid| (cid, declared)).collect()
+        cids(numbers)
+            .into_iter()
+            .map(|cid| (cid, declared))
+            .collect()
     }
 
     fn next(window: &mut PrefetchWindow, read: u64) -> (Vec<Position>, Vec<Cid>) {
-        window.step(read, BLOCK, window.recent.1).fetch.into_iter().unzip()
+        window
+            .step(read, BLOCK, window.recent.1)
+            .fetch
+            .into_iter()
+            .unzip()
     }
 
     fn block(cid: Cid, bytes: u64, is_leaf: bool) -> FetchedBlock {
-        FetchedBlock { cid, bytes, was_missing: true, is_leaf }
+        FetchedBlock {
+            cid,
+            bytes,
+            was_missing: true,
+            is_leaf,
+        }
     }
 
     /// A window whose root has `below`, on a link that has just brought `recent` bytes.
@@ -190,7 +227,9 @@ mod tests {
         let (positions, requested) = next(&mut window, 0);
         assert_eq!(requested, cids(1..8));
         // These links are one level too deep.
-        positions.into_iter().for_each(|position| window.opened(position, BLOCK, links(100..110, 0)));
+        positions
+            .into_iter()
+            .for_each(|position| window.opened(position, BLOCK, links(100..110, 0)));
         assert_eq!(next(&mut window, 0).1, []);
         let (positions, requested) = next(&mut window, 2 * BLOCK);
         assert_eq!(requested, cids(8..10));
@@ -202,28 +241,51 @@ mod tests {
     fn earlier_links_go_first_and_later_nodes_stay_closed_until_the_window_reaches_them() {
         let mut window = opened(2, links(1..100, 0), 100 * BLOCK);
         let (positions, nodes) = next(&mut window, 0);
-        positions.into_iter().zip(nodes).for_each(|(position, cid)| window.arrived(position, block(cid, BLOCK, false)));
+        positions
+            .into_iter()
+            .zip(nodes)
+            .for_each(|(position, cid)| window.arrived(position, block(cid, BLOCK, false)));
         let (position, first) = window.step(0, BLOCK, window.recent.1).open.unwrap();
         assert_eq!([first], cids(1..2)[..]);
         // The block 7 has been requested already.
-        window.opened(position, BLOCK, [links(7..8, 0), links(100..200, 0)].concat());
+        window.opened(
+            position,
+            BLOCK,
+            [links(7..8, 0), links(100..200, 0)].concat(),
+        );
         let step = window.step(0, BLOCK, window.recent.1);
-        assert_eq!(step.fetch.into_iter().map(|(_, cid)| cid).collect::<Vec<_>>(), cids(100..106));
+        assert_eq!(
+            step.fetch
+                .into_iter()
+                .map(|(_, cid)| cid)
+                .collect::<Vec<_>>(),
+            cids(100..106)
+        );
         assert_eq!(step.open, None);
     }
 
     #[test]
     fn pending_requests_double_on_a_fast_link_and_stay_few_on_a_slow_one() {
         let bytes = LEAST_QUEUE_BYTES / 4;
-        for (round_trip_s, was_missing, expected) in
-            [(0, true, [4, 4, 8, 16, 32]), (10, true, [4; 5]), (0, false, [4; 5])]
-        {
+        for (round_trip_s, was_missing, expected) in [
+            (0, true, [4, 4, 8, 16, 32]),
+            (10, true, [4; 5]),
+            (0, false, [4; 5]),
+        ] {
             let mut window = opened(1, links(1..200, bytes), 0);
             let requests = [(); 5].map(|()| {
                 // The session has seen small blocks only.
-                let fetch = window.step(0, 100, window.recent.1 + Duration::from_secs(round_trip_s)).fetch;
+                let fetch = window
+                    .step(0, 100, window.recent.1 + Duration::from_secs(round_trip_s))
+                    .fetch;
                 for (position, cid) in &fetch {
-                    window.arrived(position.clone(), FetchedBlock { was_missing, ..block(*cid, bytes, true) });
+                    window.arrived(
+                        position.clone(),
+                        FetchedBlock {
+                            was_missing,
+                            ..block(*cid, bytes, true)
+                        },
+                    );
                 }
                 fetch.len()
             });

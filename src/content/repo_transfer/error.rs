@@ -83,7 +83,10 @@ pub enum TransferError {
 
 impl TransferError {
     pub(crate) fn origin(from: impl Into<String>, reason: impl ToString) -> Self {
-        TransferError::Origin { from: from.into(), reason: reason.to_string() }
+        TransferError::Origin {
+            from: from.into(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -92,9 +95,9 @@ impl HasKind for TransferError {
         match self {
             TransferError::Origin { .. } => Kind::Offline,
             TransferError::NotOne { .. } => Kind::Invalid,
-            TransferError::KuboRuns { .. } | TransferError::FilesHere { .. } | TransferError::FilesTaken { .. } => {
-                Kind::Conflict
-            }
+            TransferError::KuboRuns { .. }
+            | TransferError::FilesHere { .. }
+            | TransferError::FilesTaken { .. } => Kind::Conflict,
             TransferError::Damaged { .. } => Kind::Corrupt,
             TransferError::Restless { .. } | TransferError::Room { .. } => Kind::Busy,
         }

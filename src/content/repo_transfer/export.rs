@@ -126,7 +126,11 @@ impl Exporter {
         already_sent.sort_unstable();
         while let Some(at) = from {
             let (mut page, next) = blocks.list(Some(at), PAGE).await?;
-            let new: Vec<Cid> = page.iter().filter(|cid| already_sent.binary_search(cid).is_err()).copied().collect();
+            let new: Vec<Cid> = page
+                .iter()
+                .filter(|cid| already_sent.binary_search(cid).is_err())
+                .copied()
+                .collect();
             let read = stream::iter(new).map(|cid| {
                 let blocks = blocks.clone();
                 async move { (cid, blocks.get(&cid).await) }
@@ -139,19 +143,28 @@ impl Exporter {
                     Ok(None) => {
                         // It may be stored again.
                         page.retain(|listed| *listed != cid);
-                        self.gone.extend((self.gone.len() < MAX_LISTED).then_some(cid));
+                        self.gone
+                            .extend((self.gone.len() < MAX_LISTED).then_some(cid));
                     }
                     // Skips unreadable blocks, up to a limit.
-                    Err(StoreError::Io { .. } | StoreError::Tier { kind: Kind::Corrupt, .. })
-                        if self.unread.len() < MAX_READ_ERRORS =>
-                    {
+                    Err(
+                        StoreError::Io { .. }
+                        | StoreError::Tier {
+                            kind: Kind::Corrupt,
+                            ..
+                        },
+                    ) if self.unread.len() < MAX_READ_ERRORS => {
                         self.unread.insert(cid);
                     }
                     Err(error) => return Err(error.into()),
                 }
             }
             (self.last, self.page) = (at, page);
-            already_sent = if next.is_some() { Vec::new() } else { already_sent };
+            already_sent = if next.is_some() {
+                Vec::new()
+            } else {
+                already_sent
+            };
             from = next;
         }
         let piece = self.piece.split().freeze();
@@ -177,7 +190,10 @@ impl Exporter {
     /// Counts and lists all known damaged blocks that were not restored.
     async fn count_damaged(&mut self) -> Result<(), ContentError> {
         let blocks = self.content.repo().blocks().clone();
-        self.unread.clone().iter().for_each(|cid| self.leave_out(cid));
+        self.unread
+            .clone()
+            .iter()
+            .for_each(|cid| self.leave_out(cid));
         let unread: HashSet<_> = self.unread.iter().map(|cid| *cid.hash()).collect();
         for damage in blocks.lost().await? {
             if let Some(cid) = &damage.cid {
@@ -185,7 +201,11 @@ impl Exporter {
                     continue;
                 }
                 // The store only has hashes; the listing had the CID.
-                let name = self.gone.iter().find(|gone| gone.hash() == cid.hash()).unwrap_or(cid);
+                let name = self
+                    .gone
+                    .iter()
+                    .find(|gone| gone.hash() == cid.hash())
+                    .unwrap_or(cid);
                 if self.done.left_out.len() < MAX_LISTED {
                     self.done.left_out.push(name.to_string());
                 }
@@ -198,8 +218,16 @@ impl Exporter {
     /// Counts and lists the pinned blocks that the store does not know at all, as after the loss of a file.
     async fn count_missing(&mut self) -> Result<(), ContentError> {
         let repo = self.content.repo().clone();
-        let damaged = repo.blocks().lost().await?.into_iter().filter_map(|damage| damage.cid);
-        let mut counted: HashSet<_> = damaged.chain(self.unread.iter().copied()).map(|cid| *cid.hash()).collect();
+        let damaged = repo
+            .blocks()
+            .lost()
+            .await?
+            .into_iter()
+            .filter_map(|damage| damage.cid);
+        let mut counted: HashSet<_> = damaged
+            .chain(self.unread.iter().copied())
+            .map(|cid| *cid.hash())
+            .collect();
         let generation = repo.blocks().removal_generation();
 
         // Blocks that cannot be read are counted already.
@@ -217,7 +245,8 @@ impl Exporter {
                 while let Some(block) = next {
                     if block.size.is_none() {
                         // It may have been unpinned and collected meanwhile.
-                        let unsure = repo.blocks().removed_since(generation) && repo.pins().get(&pin.cid)?.is_none();
+                        let unsure = repo.blocks().removed_since(generation)
+                            && repo.pins().get(&pin.cid)?.is_none();
                         if !unsure && counted.insert(*block.cid.hash()) {
                             self.leave_out(&block.cid);
                         }
@@ -248,7 +277,8 @@ impl Exporter {
             while let Some(page) = pages.try_next().await? {
                 for some in page.chunks(PINS) {
                     self.done.pins += some.len() as u64;
-                    self.send(ExportPiece::Pins(some.iter().map(PinRow::from).collect())).await?;
+                    self.send(ExportPiece::Pins(some.iter().map(PinRow::from).collect()))
+                        .await?;
                 }
             }
             self.blocks().await?;
@@ -259,6 +289,9 @@ impl Exporter {
             tokio::time::sleep(delay).await;
             delay = (delay * 2).min(MAX_DELAY);
         }
-        Err(TransferError::Restless { tries: MAX_ATTEMPTS }.into())
+        Err(TransferError::Restless {
+            tries: MAX_ATTEMPTS,
+        }
+        .into())
     }
 }

@@ -25,8 +25,8 @@ use rustix::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Exported, ImportCounters, ImportSource, Skipped, SourceBlock, TransferError, open, pin_spool::PinReader,
-    skipped_keys,
+    Exported, ImportCounters, ImportSource, Skipped, SourceBlock, TransferError, open,
+    pin_spool::PinReader, skipped_keys,
 };
 use crate::{
     base::{Cid, Keypair, LinkedBlock, PeerId, cid, time},
@@ -97,8 +97,11 @@ struct ManifestFile {
 impl Manifest {
     /// Parses the manifest of the export in `dir`.
     pub(super) fn read(dir: &Path, text: &[u8]) -> Result<Manifest, TransferError> {
-        let manifest: Manifest = serde_json::from_slice(text)
-            .map_err(|e| TransferError::Damaged { what: MANIFEST.into(), reason: e.to_string() })?;
+        let manifest: Manifest =
+            serde_json::from_slice(text).map_err(|e| TransferError::Damaged {
+                what: MANIFEST.into(),
+                reason: e.to_string(),
+            })?;
         if manifest.format == FORMAT && manifest.version == VERSION {
             return Ok(manifest);
         }
@@ -106,7 +109,10 @@ impl Manifest {
             "it is a {:?} of version {}, and this program reads {FORMAT:?} of version {VERSION}; use the program that made it",
             manifest.format, manifest.version
         );
-        Err(TransferError::NotOne { dir: dir.into(), reason })
+        Err(TransferError::NotOne {
+            dir: dir.into(),
+            reason,
+        })
     }
 }
 
@@ -124,7 +130,11 @@ pub struct PinRow {
 
 impl From<&Pin> for PinRow {
     fn from(pin: &Pin) -> Self {
-        PinRow { cid: pin.cid.to_string(), kind: pin.kind, name: pin.name.clone() }
+        PinRow {
+            cid: pin.cid.to_string(),
+            kind: pin.kind,
+            name: pin.name.clone(),
+        }
     }
 }
 
@@ -134,7 +144,11 @@ impl TryFrom<PinRow> for Pin {
     fn try_from(row: PinRow) -> Result<Pin, String> {
         let cid = cid::parse(&row.cid).map_err(|e| e.to_string())?;
         check_name(row.name.as_deref()).map_err(|e| e.to_string())?;
-        Ok(Pin { cid, kind: row.kind, name: row.name })
+        Ok(Pin {
+            cid,
+            kind: row.kind,
+            name: row.name,
+        })
     }
 }
 
@@ -162,9 +176,17 @@ impl ExportWriter {
         // the end.
         match fs::remove_dir(to).map_err(|e| (e.kind(), e)) {
             Ok(()) | Err((io::ErrorKind::NotFound, _)) => {}
-            Err((io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::NotADirectory | io::ErrorKind::ResourceBusy, _)) => {
+            Err((
+                io::ErrorKind::DirectoryNotEmpty
+                | io::ErrorKind::NotADirectory
+                | io::ErrorKind::ResourceBusy,
+                _,
+            )) => {
                 let found = "not an empty folder that can be replaced";
-                return Err(ContentError::Exists { path: to.into(), found });
+                return Err(ContentError::Exists {
+                    path: to.into(),
+                    found,
+                });
             }
             Err((_, e)) => return Err(ContentError::io(to, e)),
         }
@@ -174,14 +196,27 @@ impl ExportWriter {
         remove_interrupted(&partial)?;
         let error = file_error(&partial);
         let mut builder = fs::DirBuilder::new();
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700).create(&partial).map_err(&error)?;
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700)
+            .create(&partial)
+            .map_err(&error)?;
         let car = File::create_new(partial.join(BLOCKS)).map_err(&error)?;
         // The lock marks the export as running; `remove_interrupted` removes an unlocked one as interrupted.
         let locked = flock(&car, FlockOperation::NonBlockingLockExclusive);
         // File systems without locks are accepted.
-        locked.or_else(|e| if e == Errno::WOULDBLOCK { Err(error(e.into())) } else { Ok(()) })?;
+        locked.or_else(|e| {
+            if e == Errno::WOULDBLOCK {
+                Err(error(e.into()))
+            } else {
+                Ok(())
+            }
+        })?;
         let pins = File::create_new(partial.join(PINS)).map_err(&error)?;
-        Ok(ExportWriter { to: to.into(), partial, car, pins: io::BufWriter::new(pins) })
+        Ok(ExportWriter {
+            to: to.into(),
+            partial,
+            car,
+            pins: io::BufWriter::new(pins),
+        })
     }
 
     /// Where the caller writes and syncs the [`STATE_FILE`].
@@ -191,7 +226,9 @@ impl ExportWriter {
 
     /// Appends to the archive.
     pub fn car(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
-        self.car.write_all(bytes).map_err(file_error(&self.partial.join(BLOCKS)))
+        self.car
+            .write_all(bytes)
+            .map_err(file_error(&self.partial.join(BLOCKS)))
     }
 
     /// Appends pins.
@@ -240,16 +277,28 @@ impl ExportWriter {
             left_out: done.left_out.clone(),
         };
         let error = file_error(&self.partial);
-        self.pins.flush().and_then(|()| self.pins.get_ref().sync_all()).map_err(&error)?;
+        self.pins
+            .flush()
+            .and_then(|()| self.pins.get_ref().sync_all())
+            .map_err(&error)?;
         self.car.sync_all().map_err(&error)?;
-        let whole = ManifestFile { manifest: manifest.clone(), state: self.state_path().exists() };
+        let whole = ManifestFile {
+            manifest: manifest.clone(),
+            state: self.state_path().exists(),
+        };
         let mut text = serde_json::to_vec_pretty(&whole).expect("plain data becomes JSON");
         text.push(b'\n');
         let mut file = File::create_new(self.partial.join(MANIFEST)).map_err(&error)?;
-        file.write_all(&text).and_then(|()| file.sync_all()).map_err(&error)?;
+        file.write_all(&text)
+            .and_then(|()| file.sync_all())
+            .map_err(&error)?;
         sync_dir(&self.partial).map_err(&error)?;
         fs::rename(&self.partial, &self.to).map_err(file_error(&self.to))?;
-        let above = self.to.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let above = self
+            .to
+            .parent()
+            .filter(|above| !above.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
         sync_dir(above).map_err(file_error(above))?;
         Ok(manifest)
     }
@@ -260,7 +309,10 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
     if let Ok(car) = File::options().write(true).open(partial.join(BLOCKS))
         && flock(&car, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
     {
-        return Err(ContentError::Exists { path: partial.into(), found: "being written by another export" });
+        return Err(ContentError::Exists {
+            path: partial.into(),
+            found: "being written by another export",
+        });
     }
     let entries = match fs::read_dir(partial) {
         Ok(entries) => entries,
@@ -269,10 +321,15 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
     };
     for entry in entries {
         let name = entry.map_err(file_error(partial))?.file_name();
-        if ![MANIFEST, PINS, BLOCKS, STATE_FILE, KEYS, IDENTITY].iter().any(|ours| name == *ours)
+        if ![MANIFEST, PINS, BLOCKS, STATE_FILE, KEYS, IDENTITY]
+            .iter()
+            .any(|ours| name == *ours)
             && name != "identity.tmp"
         {
-            return Err(ContentError::Exists { path: partial.into(), found: "no export that was interrupted" });
+            return Err(ContentError::Exists {
+                path: partial.into(),
+                found: "no export that was interrupted",
+            });
         }
     }
     fs::remove_dir_all(partial).map_err(file_error(partial))
@@ -294,22 +351,40 @@ impl ExportFolder {
     /// Opens the export in `dir`.
     pub fn open(dir: &Path) -> Result<ExportFolder, ContentError> {
         let path = dir.join(MANIFEST);
-        let not_one = |reason: String| ContentError::from(TransferError::NotOne { dir: dir.into(), reason });
+        let not_one = |reason: String| {
+            ContentError::from(TransferError::NotOne {
+                dir: dir.into(),
+                reason,
+            })
+        };
         let file = match open(&path) {
             Ok(file) => file,
-            Err(e) if e.kind() == io::ErrorKind::NotFound && dir.join("datastore_spec").exists() => {
-                return Err(not_one("it is a Kubo repo; import it with --from-kubo".into()));
+            Err(e)
+                if e.kind() == io::ErrorKind::NotFound && dir.join("datastore_spec").exists() =>
+            {
+                return Err(not_one(
+                    "it is a Kubo repo; import it with --from-kubo".into(),
+                ));
             }
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                return Err(not_one(format!("it has no {MANIFEST}; name a folder that 'repo export' made")));
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                return Err(not_one(format!(
+                    "it has no {MANIFEST}; name a folder that 'repo export' made"
+                )));
             }
             Err(e) => return Err(ContentError::io(path, e)),
         };
         let mut text = Vec::new();
-        file.take(MAX_MANIFEST_BYTES).read_to_end(&mut text).map_err(file_error(&path))?;
+        file.take(MAX_MANIFEST_BYTES)
+            .read_to_end(&mut text)
+            .map_err(file_error(&path))?;
         let manifest = Manifest::read(dir, &text)?;
-        let has_state =
-            serde_json::from_slice(&text).is_ok_and(|file: ManifestFile| file.state) || dir.join(STATE_FILE).exists();
+        let has_state = serde_json::from_slice(&text).is_ok_and(|file: ManifestFile| file.state)
+            || dir.join(STATE_FILE).exists();
         Ok(ExportFolder {
             dir: dir.into(),
             manifest,
@@ -327,7 +402,10 @@ impl ExportFolder {
 
     /// The same export without these recursive pins, by root and name.
     pub(crate) fn without_pins(self, ignored_pins: HashSet<(Cid, Option<String>)>) -> ExportFolder {
-        ExportFolder { ignored_pins, ..self }
+        ExportFolder {
+            ignored_pins,
+            ..self
+        }
     }
 
     fn ignores(&self, pin: &Pin) -> bool {
@@ -336,7 +414,9 @@ impl ExportFolder {
 
     /// Its [`STATE_FILE`]; exports of older builds have none.
     pub(crate) fn state(&self) -> Result<Option<File>, ContentError> {
-        self.has_state.then(|| self.open_file(STATE_FILE)).transpose()
+        self.has_state
+            .then(|| self.open_file(STATE_FILE))
+            .transpose()
     }
 
     /// The manifest.
@@ -357,7 +437,11 @@ impl ExportFolder {
     fn bad_pin(&self, reason: String) {
         let mut bad = self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner);
         if bad.len() < MAX_LISTED {
-            bad.push(Skipped { what: "archive".into(), name: PINS.into(), reason });
+            bad.push(Skipped {
+                what: "archive".into(),
+                name: PINS.into(),
+                reason,
+            });
         }
     }
 
@@ -367,11 +451,19 @@ impl ExportFolder {
     }
 
     fn damaged(&self, what: &str, reason: String) -> ContentError {
-        TransferError::Damaged { what: self.dir.join(what).display().to_string(), reason }.into()
+        TransferError::Damaged {
+            what: self.dir.join(what).display().to_string(),
+            reason,
+        }
+        .into()
     }
 
     /// Stores the valid blocks of the archive; returns the others.
-    async fn pour(&self, content: &Content, counts: &ImportCounters) -> Result<Vec<Skipped>, ContentError> {
+    async fn pour(
+        &self,
+        content: &Content,
+        counts: &ImportCounters,
+    ) -> Result<Vec<Skipped>, ContentError> {
         let file = self.open_file(BLOCKS)?;
         let blocks = content.repo().blocks();
         let sections = batches(read_stream(file)).map_ok(|batch| async move {
@@ -384,19 +476,34 @@ impl ExportFolder {
                 }
             }
             let here = count - new.len();
-            let (valid, bad) =
-                crate::base::spawn_blocking(move || verify_all(new)).await.map_err(ContentError::joined)?;
-            let (brought, bytes) = (valid.len(), valid.iter().map(|new| new.block.data().len()).sum::<usize>());
+            let (valid, bad) = crate::base::spawn_blocking(move || verify_all(new))
+                .await
+                .map_err(ContentError::joined)?;
+            let (brought, bytes) = (
+                valid.len(),
+                valid
+                    .iter()
+                    .map(|new| new.block.data().len())
+                    .sum::<usize>(),
+            );
             blocks.put(valid).await?;
-            counts.0.blocks_here.fetch_add(here as u64, Ordering::Relaxed);
+            counts
+                .0
+                .blocks_here
+                .fetch_add(here as u64, Ordering::Relaxed);
             counts.0.blocks.fetch_add(brought as u64, Ordering::Relaxed);
             counts.0.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             Ok::<_, ContentError>((count as u64, bad))
         });
         let mut sections = std::pin::pin!(sections.try_buffered(CONCURRENT_BATCHES));
-        let left = |what: &str, name, reason| Skipped { what: what.into(), name, reason };
+        let left = |what: &str, name, reason| Skipped {
+            what: what.into(),
+            name,
+            reason,
+        };
         let archive = |reason| left("archive", BLOCKS.into(), reason);
-        let mut skipped = std::mem::take(&mut *self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut skipped =
+            std::mem::take(&mut *self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner));
         let (mut unnamed, mut count, mut cut) = (0, 0, false);
         while let Some(some) = sections.next().await {
             match some {
@@ -405,12 +512,15 @@ impl ExportFolder {
                     let remaining = MAX_LISTED.saturating_sub(skipped.len());
                     unnamed += bad.len().saturating_sub(remaining);
                     let named = bad.into_iter().take(remaining);
-                    skipped.extend(named.map(|(cid, reason)| left("block", cid.to_string(), reason)));
+                    skipped
+                        .extend(named.map(|(cid, reason)| left("block", cid.to_string(), reason)));
                 }
                 Err(ContentError::Import { after, source }) => {
                     cut = true;
                     let behind = after.map_or("its beginning".into(), |cid| format!("block {cid}"));
-                    skipped.push(archive(format!("what comes behind {behind} cannot be read: {source}")));
+                    skipped.push(archive(format!(
+                        "what comes behind {behind} cannot be read: {source}"
+                    )));
                 }
                 Err(error) => return Err(error),
             }
@@ -419,7 +529,10 @@ impl ExportFolder {
             skipped.push(archive(format!("{unnamed} more of its blocks are damaged")));
         }
         if !cut && count != self.manifest.blocks {
-            skipped.push(archive(format!("it has {count} blocks, and {MANIFEST} says {}", self.manifest.blocks)));
+            skipped.push(archive(format!(
+                "it has {count} blocks, and {MANIFEST} says {}",
+                self.manifest.blocks
+            )));
         }
         blocks.sync().await?;
         Ok(skipped)
@@ -465,8 +578,12 @@ impl ImportSource for ExportFolder {
     }
 
     fn pins(&self) -> BoxStream<'_, Result<Pin, ContentError>> {
-        let rows =
-            self.open_file(PINS).map(|file| (PinReader::new(file, self.dir.join(PINS).display().to_string()), 0));
+        let rows = self.open_file(PINS).map(|file| {
+            (
+                PinReader::new(file, self.dir.join(PINS).display().to_string()),
+                0,
+            )
+        });
         let (rows, error) = match rows {
             Ok(rows) => (Some(rows), None),
             Err(error) => (None, Some(Err(error))),
@@ -487,7 +604,10 @@ impl ImportSource for ExportFolder {
                     }
                 }
                 if count != self.manifest.pins {
-                    self.bad_pin(format!("it has {count} pins, and {MANIFEST} says {}", self.manifest.pins));
+                    self.bad_pin(format!(
+                        "it has {count} pins, and {MANIFEST} says {}",
+                        self.manifest.pins
+                    ));
                 }
                 Ok(None)
             })
@@ -497,7 +617,12 @@ impl ImportSource for ExportFolder {
 
     fn files_root(&self) -> BoxFuture<'_, Result<Option<Cid>, ContentError>> {
         async {
-            let root = self.manifest.files_root.as_deref().map(cid::parse).transpose();
+            let root = self
+                .manifest
+                .files_root
+                .as_deref()
+                .map(cid::parse)
+                .transpose();
             root.map_err(|e| self.damaged(MANIFEST, format!("files_root: {e}")))
         }
         .boxed()
@@ -509,7 +634,14 @@ impl ImportSource for ExportFolder {
     }
 
     fn left(&self) -> BoxFuture<'_, Result<Vec<Skipped>, ContentError>> {
-        async { if self.keys_taken { Ok(Vec::new()) } else { Ok(skipped_keys(self.keys().names()?)) } }.boxed()
+        async {
+            if self.keys_taken {
+                Ok(Vec::new())
+            } else {
+                Ok(skipped_keys(self.keys().names()?))
+            }
+        }
+        .boxed()
     }
 
     fn pour<'a>(

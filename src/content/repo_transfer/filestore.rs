@@ -40,17 +40,26 @@ pub(super) fn key(cid: &Cid) -> Vec<u8> {
 pub(super) fn read(cid: &Cid, record: &[u8], beside: &Path) -> SourceBlock {
     let Reference { path, offset, size } = match Reference::decode(record) {
         Ok(reference) => reference,
-        Err(error) => return SourceBlock::Bad(format!("Kubo's reference to it is damaged: {error}")),
+        Err(error) => {
+            return SourceBlock::Bad(format!("Kubo's reference to it is damaged: {error}"));
+        }
     };
     if path.starts_with(b"http://") || path.starts_with(b"https://") {
         let url: String = String::from_utf8_lossy(&path).chars().take(SHOWN).collect();
-        return SourceBlock::Bad(format!("Kubo has it at {url} alone, which is not fetched from here; {RUN_IT}"));
+        return SourceBlock::Bad(format!(
+            "Kubo has it at {url} alone, which is not fetched from here; {RUN_IT}"
+        ));
     }
     if size > MAX_BLOCK_BYTES as u64 {
-        return SourceBlock::Bad(format!("it is over the {MAX_BLOCK_BYTES} bytes that a block may have"));
+        return SourceBlock::Bad(format!(
+            "it is over the {MAX_BLOCK_BYTES} bytes that a block may have"
+        ));
     }
     // `Path::join` with an absolute path would leave the folder.
-    let below = path.iter().position(|byte| *byte != b'/').unwrap_or(path.len());
+    let below = path
+        .iter()
+        .position(|byte| *byte != b'/')
+        .unwrap_or(path.len());
     let path = beside.join(OsStr::from_bytes(&path[below..]));
     let mut data = vec![0; size as usize];
     let read = open(&path).and_then(|file| file.read_exact_at(&mut data, offset));
@@ -59,10 +68,19 @@ pub(super) fn read(cid: &Cid, record: &[u8], beside: &Path) -> SourceBlock {
     let file = path.display();
     match block {
         Ok(Ok(block)) => SourceBlock::Bytes(block.into_data()),
-        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => SourceBlock::Bad(
-            format!("Kubo has it in the file {file} alone, which is gone; put it back, and import again"),
-        ),
-        Err(e) if e.kind() != io::ErrorKind::UnexpectedEof => SourceBlock::Bad(format!("{file}: {e}")),
+        Err(e)
+            if matches!(
+                e.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            SourceBlock::Bad(format!(
+                "Kubo has it in the file {file} alone, which is gone; put it back, and import again"
+            ))
+        }
+        Err(e) if e.kind() != io::ErrorKind::UnexpectedEof => {
+            SourceBlock::Bad(format!("{file}: {e}"))
+        }
         _ => SourceBlock::Bad(format!(
             "Kubo has it in the file {file} alone, which has changed; put the old one back, and import again"
         )),

@@ -32,10 +32,22 @@ pub(super) enum ShardFunction {
 impl ShardFunction {
     pub fn parse(text: &str) -> Result<ShardFunction, String> {
         let known = "this program knows prefix, suffix and next-to-last of version 1";
-        let unknown = || format!("its SHARDING says {:?}; {known}", text.trim().chars().take(80).collect::<String>());
-        let (name, width) =
-            text.trim().strip_prefix(PREFIX).and_then(|shard| shard.split_once('/')).ok_or_else(unknown)?;
-        let width = width.parse().ok().filter(|width| (1..=MAX_WIDTH).contains(width)).ok_or_else(unknown)?;
+        let unknown = || {
+            format!(
+                "its SHARDING says {:?}; {known}",
+                text.trim().chars().take(80).collect::<String>()
+            )
+        };
+        let (name, width) = text
+            .trim()
+            .strip_prefix(PREFIX)
+            .and_then(|shard| shard.split_once('/'))
+            .ok_or_else(unknown)?;
+        let width = width
+            .parse()
+            .ok()
+            .filter(|width| (1..=MAX_WIDTH).contains(width))
+            .ok_or_else(unknown)?;
         match name {
             "prefix" => Ok(ShardFunction::Prefix(width)),
             "suffix" => Ok(ShardFunction::Suffix(width)),
@@ -72,21 +84,33 @@ impl FlatFs {
         let path = dir.join("SHARDING");
         let mut text = String::new();
         let file = open(&path).map_err(|e| ContentError::io(&path, e))?;
-        file.take(MAX_SHARDING_BYTES).read_to_string(&mut text).map_err(|e| ContentError::io(&path, e))?;
-        let shard = ShardFunction::parse(&text).map_err(|reason| TransferError::NotOne { dir: dir.into(), reason })?;
-        Ok(FlatFs { dir: dir.into(), shard })
+        file.take(MAX_SHARDING_BYTES)
+            .read_to_string(&mut text)
+            .map_err(|e| ContentError::io(&path, e))?;
+        let shard = ShardFunction::parse(&text).map_err(|reason| TransferError::NotOne {
+            dir: dir.into(),
+            reason,
+        })?;
+        Ok(FlatFs {
+            dir: dir.into(),
+            shard,
+        })
     }
 
     fn path(&self, cid: &Cid) -> PathBuf {
         let key = BASE32_NOPAD.encode(&cid.hash().to_bytes());
-        self.dir.join(self.shard.folder(&key)).join(format!("{key}.data"))
+        self.dir
+            .join(self.shard.folder(&key))
+            .join(format!("{key}.data"))
     }
 
     /// Reads a block's file; blocks.
     pub fn read(&self, cid: &Cid) -> SourceBlock {
         let read = |path: &Path| -> io::Result<Vec<u8>> {
             let mut data = Vec::new();
-            open(path)?.take(MAX_BLOCK_BYTES as u64 + 1).read_to_end(&mut data)?;
+            open(path)?
+                .take(MAX_BLOCK_BYTES as u64 + 1)
+                .read_to_end(&mut data)?;
             Ok(data)
         };
         let path = self.path(cid);
@@ -121,9 +145,18 @@ mod tests {
             let shard = ShardFunction::parse(&format!("{PREFIX}{shard}\n")).unwrap();
             assert_eq!(shard.folder(key), folder, "{shard:?}");
         }
-        for bad in ["", "next-to-last/2", "/repo/flatfs/shard/v2/prefix/2", "/repo/flatfs/shard/v1/prefix/0"] {
+        for bad in [
+            "",
+            "next-to-last/2",
+            "/repo/flatfs/shard/v2/prefix/2",
+            "/repo/flatfs/shard/v1/prefix/0",
+        ] {
             assert!(ShardFunction::parse(bad).is_err(), "{bad:?}");
         }
-        assert!(ShardFunction::parse(&format!("{PREFIX}middle/2")).unwrap_err().contains("middle"));
+        assert!(
+            ShardFunction::parse(&format!("{PREFIX}middle/2"))
+                .unwrap_err()
+                .contains("middle")
+        );
     }
 }

@@ -39,14 +39,22 @@ fn index(mut input: Input<'_>) {
     let blocks = table.len() - 48;
     let first = blocks - input.0.len() - 5;
     table[first + at % (blocks - first)] ^= 1 << bit;
-    assert!(leveldb_checksums::check_table(&table).is_err(), "bit {bit} of byte {at}");
+    assert!(
+        leveldb_checksums::check_table(&table).is_err(),
+        "bit {bit} of byte {at}"
+    );
 }
 
 /// A log of any records is valid, even truncated; a flipped bit is refused.
 fn log(mut input: Input<'_>) {
     let (at, bit) = (usize::from(input.short()), input.byte() % 8);
     // All records fit one log block.
-    let mut log: Vec<u8> = input.0.chunks(100).take(300).flat_map(leveldb_checksums::record).collect();
+    let mut log: Vec<u8> = input
+        .0
+        .chunks(100)
+        .take(300)
+        .flat_map(leveldb_checksums::record)
+        .collect();
     if log.is_empty() {
         return;
     }
@@ -55,7 +63,10 @@ fn log(mut input: Input<'_>) {
         .and_then(|()| leveldb_checksums::check_log(&log[..at]))
         .expect("what was written is read");
     log[at] ^= 1 << bit;
-    assert!(leveldb_checksums::check_log(&log).is_err(), "bit {bit} of byte {at}");
+    assert!(
+        leveldb_checksums::check_log(&log).is_err(),
+        "bit {bit} of byte {at}"
+    );
 }
 
 /// A pin decoded from Kubo survives a round trip through the pin list.
@@ -67,26 +78,54 @@ fn record(bytes: &[u8]) {
 
 /// A folder name has the width of the shard function, and no path separator.
 fn rule(text: &str) {
-    let Ok(rule) = ShardFunction::parse(text) else { return };
-    let (ShardFunction::Prefix(width) | ShardFunction::Suffix(width) | ShardFunction::NextToLast(width)) = rule;
-    for key in ["", "C", "CIQFTFEEHEDF6KLBT32BFAGLXEZL4UWFNWM4LFTLMXQBCERZ6CMLX3Y"] {
+    let Ok(rule) = ShardFunction::parse(text) else {
+        return;
+    };
+    let (ShardFunction::Prefix(width)
+    | ShardFunction::Suffix(width)
+    | ShardFunction::NextToLast(width)) = rule;
+    for key in [
+        "",
+        "C",
+        "CIQFTFEEHEDF6KLBT32BFAGLXEZL4UWFNWM4LFTLMXQBCERZ6CMLX3Y",
+    ] {
         let folder = rule.folder(key);
-        assert!(folder.len() == width && folder.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_'), "{folder}");
+        assert!(
+            folder.len() == width
+                && folder
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b == b'_'),
+            "{folder}"
+        );
     }
 }
 
 /// A manifest survives a round trip.
 fn manifest(text: &[u8]) {
-    let Ok(manifest) = Manifest::read(Path::new("/x"), text) else { return };
+    let Ok(manifest) = Manifest::read(Path::new("/x"), text) else {
+        return;
+    };
     let again = serde_json::to_vec(&manifest).expect("plain data becomes JSON");
-    assert_eq!(Manifest::read(Path::new("/x"), &again).expect("what was written is read"), manifest);
+    assert_eq!(
+        Manifest::read(Path::new("/x"), &again).expect("what was written is read"),
+        manifest
+    );
 }
 
 /// A key decoded from Kubo survives a round trip.
 fn identity(settings: &[u8]) {
-    let Ok(key) = kubo::identity_from_config(settings) else { return };
-    let bytes = key.to_protobuf_encoding().expect("it was read from such bytes");
-    assert_eq!(Keypair::from_protobuf_encoding(&bytes).expect("what was written is read").public(), key.public());
+    let Ok(key) = kubo::identity_from_config(settings) else {
+        return;
+    };
+    let bytes = key
+        .to_protobuf_encoding()
+        .expect("it was read from such bytes");
+    assert_eq!(
+        Keypair::from_protobuf_encoding(&bytes)
+            .expect("what was written is read")
+            .public(),
+        key.public()
+    );
 }
 
 fn pins(lines: &[u8]) {

@@ -5,8 +5,8 @@ use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream, stream::FuturesUnordered};
 
 use super::{
-    Content, ContentError, FilesImport, ImportCounters, ImportEvent, ImportSource, Skipped, SourceBlock, TransferError,
-    pin_spool::PinSpool,
+    Content, ContentError, FilesImport, ImportCounters, ImportEvent, ImportSource, Skipped,
+    SourceBlock, TransferError, pin_spool::PinSpool,
 };
 use crate::{
     base::{Block, Cid, LinkedBlock, cid},
@@ -39,7 +39,11 @@ struct BlockFailure {
 impl BlockFailure {
     /// A block that the source has, but that cannot be used.
     fn bad(cid: Cid, reason: impl ToString) -> BlockFailure {
-        BlockFailure { cid, reason: reason.to_string(), missing: false }
+        BlockFailure {
+            cid,
+            reason: reason.to_string(),
+            missing: false,
+        }
     }
 }
 
@@ -62,7 +66,13 @@ pub(super) async fn run(
     let _adding = content.repo().blocks().adding();
     let counts = ImportCounters::default();
     let (progress, counted) = (sender.clone(), counts.clone());
-    let importer = Importer { content, origin, counts, sender, links: LinkWalk::new(Repeats::SkipQueued) };
+    let importer = Importer {
+        content,
+        origin,
+        counts,
+        sender,
+        links: LinkWalk::new(Repeats::SkipQueued),
+    };
     let mut work = Box::pin(importer.all(files));
     let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -79,7 +89,11 @@ impl Importer {
     async fn all(mut self, files: FilesImport) -> Result<(), ContentError> {
         let root = match files {
             FilesImport::No => None,
-            _ => self.origin.files_root().await?.filter(|root| root != empty_dir().cid()),
+            _ => self
+                .origin
+                .files_root()
+                .await?
+                .filter(|root| root != empty_dir().cid()),
         };
         // Fail before the long copy, not after.
         if let Some(root) = &root {
@@ -114,12 +128,18 @@ impl Importer {
         };
         // Also syncs blocks that no root reaches.
         self.content.repo().blocks().sync().await?;
-        self.sender.send(Ok(ImportEvent::Done(self.counts.snapshot(root.as_ref())))).await.map_err(stream_closed)
+        self.sender
+            .send(Ok(ImportEvent::Done(self.counts.snapshot(root.as_ref()))))
+            .await
+            .map_err(stream_closed)
     }
 
     async fn report_skipped(&self, left: Skipped) -> Result<(), ContentError> {
         self.counts.0.left_behind.fetch_add(1, Ordering::Relaxed);
-        self.sender.send(Ok(ImportEvent::LeftBehind(left))).await.map_err(stream_closed)
+        self.sender
+            .send(Ok(ImportEvent::LeftBehind(left)))
+            .await
+            .map_err(stream_closed)
     }
 
     /// Imports a batch of pins: their blocks, one sync, then the pins.
@@ -138,7 +158,10 @@ impl Importer {
             true => self.blocks_of(known).await?,
             false => (known, Vec::new()),
         };
-        self.counts.0.pins_here.fetch_add(known.len() as u64, Ordering::Relaxed);
+        self.counts
+            .0
+            .pins_here
+            .fetch_add(known.len() as u64, Ordering::Relaxed);
 
         let kept = self.content.repo().pins().clone();
         // Protects the blocks of these pins from running garbage collections.
@@ -151,7 +174,9 @@ impl Importer {
             async move {
                 match kept.add(&pin.cid, pin.kind, pin.name).await {
                     // Another caller has pinned it recursively meanwhile, which includes this pin.
-                    Ok(_) | Err(StoreError::PinnedRecursively { .. }) => content.announce(&pin.cid).await,
+                    Ok(_) | Err(StoreError::PinnedRecursively { .. }) => {
+                        content.announce(&pin.cid).await
+                    }
                     Err(error) => return Err(error),
                 }
                 Ok(())
@@ -163,14 +188,21 @@ impl Importer {
         }
         for (pin, failure) in incomplete.into_iter().chain(unrepaired) {
             let reason = format!("block {}: {}", failure.cid, failure.reason);
-            self.report_skipped(Skipped { what: "pin".into(), name: pin.cid.to_string(), reason }).await?;
+            self.report_skipped(Skipped {
+                what: "pin".into(),
+                name: pin.cid.to_string(),
+                reason,
+            })
+            .await?;
         }
         Ok(())
     }
 
     /// The pin to record; `None` when an existing pin covers it. An existing name is kept.
     fn merge_pin(&self, mut pin: Pin) -> Result<Option<Pin>, ContentError> {
-        let Some(here) = self.content.repo().pins().get(&pin.cid)? else { return Ok(Some(pin)) };
+        let Some(here) = self.content.repo().pins().get(&pin.cid)? else {
+            return Ok(Some(pin));
+        };
         if here.kind == PinKind::Recursive {
             pin.kind = PinKind::Recursive;
         }
@@ -180,8 +212,13 @@ impl Importer {
     }
 
     /// Copies the DAGs of these pins; returns the complete ones, and the others with the failed block.
-    async fn blocks_of(&mut self, pins: Vec<Pin>) -> Result<(Vec<Pin>, Vec<(Pin, BlockFailure)>), ContentError> {
-        let (direct, recursive): (Vec<_>, Vec<_>) = pins.into_iter().partition(|pin| pin.kind == PinKind::Direct);
+    async fn blocks_of(
+        &mut self,
+        pins: Vec<Pin>,
+    ) -> Result<(Vec<Pin>, Vec<(Pin, BlockFailure)>), ContentError> {
+        let (direct, recursive): (Vec<_>, Vec<_>) = pins
+            .into_iter()
+            .partition(|pin| pin.kind == PinKind::Direct);
         let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
         for pin in direct {
             match self.copy_block(pin.cid).await? {
@@ -205,13 +242,25 @@ impl Importer {
     }
 
     /// Copies the DAGs of these roots. A missing block ends the walk; with `partial` it is only counted.
-    async fn walk(&mut self, roots: &[Cid], partial: bool) -> Result<Result<(), BlockFailure>, ContentError> {
+    async fn walk(
+        &mut self,
+        roots: &[Cid],
+        partial: bool,
+    ) -> Result<Result<(), BlockFailure>, ContentError> {
         self.links.follow(roots)?;
-        let (content, origin, counts) = (self.content.clone(), self.origin.clone(), self.counts.clone());
+        let (content, origin, counts) = (
+            self.content.clone(),
+            self.origin.clone(),
+            self.counts.clone(),
+        );
         let mut running = FuturesUnordered::new();
         let visit = |cid, ()| copy_and_link(&content, &*origin, &counts, cid);
         loop {
-            let Some(copied) = self.links.next_finished(&mut running, CONCURRENT_FETCHES, visit).await else {
+            let Some(copied) = self
+                .links
+                .next_finished(&mut running, CONCURRENT_FETCHES, visit)
+                .await
+            else {
                 return Ok(Ok(()));
             };
             match copied? {
@@ -221,7 +270,12 @@ impl Importer {
                 }
                 // The source has it, and the user may delete the source after the import.
                 Err(BlockFailure { cid, reason, .. }) if partial => {
-                    self.report_skipped(Skipped { what: "block".into(), name: cid.to_string(), reason }).await?;
+                    self.report_skipped(Skipped {
+                        what: "block".into(),
+                        name: cid.to_string(),
+                        reason,
+                    })
+                    .await?;
                 }
                 Err(failure) => {
                     self.links = LinkWalk::new(Repeats::SkipQueued);
@@ -262,15 +316,25 @@ impl Importer {
     }
 
     /// Errors when the source's files tree would replace local files.
-    async fn check_files_target(&self, root: &Cid, files: &FilesImport) -> Result<(), ContentError> {
+    async fn check_files_target(
+        &self,
+        root: &Cid,
+        files: &FilesImport,
+    ) -> Result<(), ContentError> {
         let tree = self.content.files();
         let here = tree.root()?;
         match files {
             FilesImport::AsRoot if here != *empty_dir().cid() && here != *root => {
-                Err(TransferError::FilesHere { theirs: Box::new(*root) }.into())
+                Err(TransferError::FilesHere {
+                    theirs: Box::new(*root),
+                }
+                .into())
             }
             FilesImport::Into(path) => match tree.stat(&path.to_string(), false).await {
-                Ok(there) if there.cid != *root => Err(TransferError::FilesTaken { path: path.to_string() }.into()),
+                Ok(there) if there.cid != *root => Err(TransferError::FilesTaken {
+                    path: path.to_string(),
+                }
+                .into()),
                 _ => Ok(()),
             },
             _ => Ok(()),
@@ -278,10 +342,18 @@ impl Importer {
     }
 
     /// Imports the files tree. Blocks that the source does not have are fetched from the network when they are read.
-    async fn import_files(&mut self, root: Cid, files: FilesImport) -> Result<Option<Cid>, ContentError> {
+    async fn import_files(
+        &mut self,
+        root: Cid,
+        files: FilesImport,
+    ) -> Result<Option<Cid>, ContentError> {
         let _under_way = self.content.repo().pins().under_way(&root);
         if let Err(failure) = self.copy_block(root).await? {
-            let left = Skipped { what: "files".into(), name: root.to_string(), reason: failure.reason };
+            let left = Skipped {
+                what: "files".into(),
+                name: root.to_string(),
+                reason: failure.reason,
+            };
             self.report_skipped(left).await?;
             return Ok(None);
         }
@@ -297,7 +369,10 @@ impl Importer {
             FilesImport::AsRoot => {
                 let old = tree.adopt(root).await?;
                 if old.is_some() {
-                    return Err(TransferError::FilesHere { theirs: Box::new(root) }.into());
+                    return Err(TransferError::FilesHere {
+                        theirs: Box::new(root),
+                    }
+                    .into());
                 }
             }
             FilesImport::Into(path) => copy_tree(&tree, root, &path).await?,
@@ -310,18 +385,28 @@ impl Importer {
 /// Replaces the advice to collect garbage, which would remove the imported blocks: no root reaches them yet.
 fn explain_limit(error: ContentError) -> ContentError {
     match error {
-        ContentError::Store(StoreError::Limit { used, limit, .. }) => TransferError::Room { used, limit }.into(),
+        ContentError::Store(StoreError::Limit { used, limit, .. }) => {
+            TransferError::Room { used, limit }.into()
+        }
         error => error,
     }
 }
 
 async fn copy_tree(tree: &Mfs, root: Cid, path: &FilesPath) -> Result<(), ContentError> {
     // Already copied by an interrupted run.
-    if tree.stat(&path.to_string(), false).await.is_ok_and(|stat| stat.cid == root) {
+    if tree
+        .stat(&path.to_string(), false)
+        .await
+        .is_ok_and(|stat| stat.cid == root)
+    {
         return Ok(());
     }
-    let options = CpOptions { parents: true, ..CpOptions::default() };
-    tree.cp(&format!("/ipfs/{root}"), path, &options, true).await
+    let options = CpOptions {
+        parents: true,
+        ..CpOptions::default()
+    };
+    tree.cp(&format!("/ipfs/{root}"), path, &options, true)
+        .await
 }
 
 /// Copies a block unless it is stored, and returns its links or the reason for a failure.
@@ -354,10 +439,15 @@ async fn copy_and_link(
     let bytes = data.len();
     let check = move || -> Result<LinkedBlock, DagError> {
         let block = Block::verify(cid, data)?;
-        Ok(LinkedBlock { links: dag::links(&cid, block.data())?, block })
+        Ok(LinkedBlock {
+            links: dag::links(&cid, block.data())?,
+            block,
+        })
     };
     let checked = match bytes > INLINE_HASH_BYTES {
-        true => crate::base::spawn_blocking(check).await.map_err(ContentError::joined)?,
+        true => crate::base::spawn_blocking(check)
+            .await
+            .map_err(ContentError::joined)?,
         false => check(),
     };
     match checked {
@@ -374,8 +464,10 @@ async fn copy_and_link(
 fn failure(cid: Cid, block: SourceBlock) -> BlockFailure {
     match block {
         SourceBlock::Bad(reason) => BlockFailure::bad(cid, reason),
-        SourceBlock::Missing | SourceBlock::Bytes(_) => {
-            BlockFailure { cid, reason: "it is not there".into(), missing: true }
-        }
+        SourceBlock::Missing | SourceBlock::Bytes(_) => BlockFailure {
+            cid,
+            reason: "it is not there".into(),
+            missing: true,
+        },
     }
 }

@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    ImportSource, Skipped, SourceBlock, TransferError, filestore, flatfs::FlatFs, leveldb::Datastore, open,
-    skipped_keys,
+    ImportSource, Skipped, SourceBlock, TransferError, filestore, flatfs::FlatFs,
+    leveldb::Datastore, open, skipped_keys,
 };
 use crate::{
     base::{Cid, Keypair},
@@ -52,13 +52,24 @@ fn read_small_file(path: &Path) -> Result<Option<Vec<u8>>, ContentError> {
     let mut out = Vec::new();
     match open(path).and_then(|file| file.take(MAX_SMALL_BYTES).read_to_end(&mut out)) {
         Ok(_) => Ok(Some(out)),
-        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        Err(e)
+            if matches!(
+                e.kind(),
+                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+            ) =>
+        {
+            Ok(None)
+        }
         Err(e) => Err(ContentError::io(path, e)),
     }
 }
 
 fn not_one(dir: &Path, reason: impl Into<String>) -> ContentError {
-    TransferError::NotOne { dir: dir.into(), reason: reason.into() }.into()
+    TransferError::NotOne {
+        dir: dir.into(),
+        reason: reason.into(),
+    }
+    .into()
 }
 
 /// Takes a shared lock on the file that a running Kubo locks exclusively.
@@ -80,22 +91,34 @@ fn lock(dir: &Path) -> Result<Option<File>, ContentError> {
 
 /// The folders of the block store and the LevelDB, as in its `datastore_spec`.
 pub(super) fn datastore_paths(dir: &Path, spec: &[u8]) -> Result<(PathBuf, PathBuf), ContentError> {
-    let spec: Value = serde_json::from_slice(spec).map_err(|e| not_one(dir, format!("its datastore_spec: {e}")))?;
+    let spec: Value = serde_json::from_slice(spec)
+        .map_err(|e| not_one(dir, format!("its datastore_spec: {e}")))?;
     let mounts = match spec["type"].as_str() {
         Some("mount") => spec["mounts"].as_array().cloned().unwrap_or_default(),
         other => {
             let kind = other.unwrap_or("unknown");
-            return Err(not_one(dir, format!("its datastore is {kind:?}, not flatfs with leveldb; {RUN_IT}")));
+            return Err(not_one(
+                dir,
+                format!("its datastore is {kind:?}, not flatfs with leveldb; {RUN_IT}"),
+            ));
         }
     };
     let find = |at: &str, kind: &str| -> Result<PathBuf, ContentError> {
         let mount = mounts.iter().find(|mount| mount["mountpoint"] == at);
-        let found = mount.and_then(|mount| mount["type"].as_str()).unwrap_or("nothing");
+        let found = mount
+            .and_then(|mount| mount["type"].as_str())
+            .unwrap_or("nothing");
         if found != kind {
-            return Err(not_one(dir, format!("its datastore at {at} is {found:?}, not {kind:?}; {RUN_IT}")));
+            return Err(not_one(
+                dir,
+                format!("its datastore at {at} is {found:?}, not {kind:?}; {RUN_IT}"),
+            ));
         }
-        let path = mount.and_then(|mount| mount["path"].as_str()).filter(|path| !path.is_empty());
-        path.map(|path| dir.join(path)).ok_or_else(|| not_one(dir, format!("its datastore_spec has no path for {at}")))
+        let path = mount
+            .and_then(|mount| mount["path"].as_str())
+            .filter(|path| !path.is_empty());
+        path.map(|path| dir.join(path))
+            .ok_or_else(|| not_one(dir, format!("its datastore_spec has no path for {at}")))
     };
     Ok((find("/blocks", "flatfs")?, find("/", "levelds")?))
 }
@@ -106,20 +129,37 @@ impl KuboFolder {
         let dir = dir.to_owned();
         let task = crate::base::spawn_blocking(move || {
             let Some(spec) = read_small_file(&dir.join("datastore_spec"))? else {
-                return Err(not_one(&dir, "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs"));
+                return Err(not_one(
+                    &dir,
+                    "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs",
+                ));
             };
             let (blocks, datastore) = datastore_paths(&dir, &spec)?;
             let version = read_small_file(&dir.join("version"))?.unwrap_or_default();
             let version = String::from_utf8_lossy(&version).trim().to_owned();
-            if !version.parse().is_ok_and(|version: u32| VERSIONS.contains(&version)) {
+            if !version
+                .parse()
+                .is_ok_and(|version: u32| VERSIONS.contains(&version))
+            {
                 let (least, most) = (VERSIONS.start(), VERSIONS.end());
-                let known = format!("it is a Kubo repo of version {version:?}, and {least} to {most} are known");
-                return Err(not_one(&dir, format!("{known}; bring it there with 'ipfs repo migrate', or {RUN_IT}")));
+                let known = format!(
+                    "it is a Kubo repo of version {version:?}, and {least} to {most} are known"
+                );
+                return Err(not_one(
+                    &dir,
+                    format!("{known}; bring it there with 'ipfs repo migrate', or {RUN_IT}"),
+                ));
             }
             let lock = lock(&dir)?;
             let blocks = FlatFs::open(&blocks)?;
             let datastore = Arc::new(Datastore::copy(&datastore, &scratch)?);
-            Ok(KuboFolder { dir, blocks, datastore, keys_taken: false, _lock: lock })
+            Ok(KuboFolder {
+                dir,
+                blocks,
+                datastore,
+                keys_taken: false,
+                _lock: lock,
+            })
         });
         task.await.map_err(ContentError::joined)?
     }
@@ -150,13 +190,19 @@ impl ImportSource for KuboFolder {
     fn block(&self, cid: Cid) -> BoxFuture<'_, Result<SourceBlock, ContentError>> {
         let (blocks, dir) = (self.blocks.clone(), self.dir.clone());
         async move {
-            let stored = crate::base::spawn_blocking(move || blocks.read(&cid)).await.map_err(ContentError::joined)?;
+            let stored = crate::base::spawn_blocking(move || blocks.read(&cid))
+                .await
+                .map_err(ContentError::joined)?;
             if !matches!(stored, SourceBlock::Missing) {
                 return Ok(stored);
             }
-            let Some(record) = self.datastore.row(filestore::key(&cid)).await? else { return Ok(SourceBlock::Missing) };
+            let Some(record) = self.datastore.row(filestore::key(&cid)).await? else {
+                return Ok(SourceBlock::Missing);
+            };
             let read = move || filestore::read(&cid, &record, dir.parent().unwrap_or(&dir));
-            crate::base::spawn_blocking(read).await.map_err(ContentError::joined)
+            crate::base::spawn_blocking(read)
+                .await
+                .map_err(ContentError::joined)
         }
         .boxed()
     }
@@ -166,8 +212,13 @@ impl ImportSource for KuboFolder {
             if self.keys_taken {
                 return Ok(Vec::new());
             }
-            let (keys, mut left) = KuboKeys { dir: self.dir.clone() }.named()?;
-            left.extend(skipped_keys(keys.into_iter().map(|(name, _)| name).collect()));
+            let (keys, mut left) = KuboKeys {
+                dir: self.dir.clone(),
+            }
+            .named()?;
+            left.extend(skipped_keys(
+                keys.into_iter().map(|(name, _)| name).collect(),
+            ));
             Ok(left)
         }
         .boxed()
@@ -186,7 +237,10 @@ impl KuboKeys {
     /// The keys of the repo in `dir`; anything but a Kubo repo is refused.
     pub fn open(dir: &Path) -> Result<KuboKeys, ContentError> {
         if read_small_file(&dir.join("datastore_spec"))?.is_none() {
-            return Err(not_one(dir, "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs"));
+            return Err(not_one(
+                dir,
+                "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs",
+            ));
         }
         Ok(KuboKeys { dir: dir.into() })
     }
@@ -202,21 +256,33 @@ impl KuboKeys {
         let (mut keys, mut left) = (Vec::new(), Vec::new());
         for entry in entries {
             let path = entry.map_err(|e| ContentError::io(&dir, e))?.path();
-            let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            let file = path
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
             let name = file.strip_prefix("key_").and_then(|encoded| {
-                let name = BASE32_NOPAD.decode(encoded.to_uppercase().as_bytes()).ok()?;
+                let name = BASE32_NOPAD
+                    .decode(encoded.to_uppercase().as_bytes())
+                    .ok()?;
                 String::from_utf8(name).ok()
             });
             let read = || {
                 let name = name.clone().ok_or("its file is not named like a key's")?;
                 check_key_name(&name).map_err(|e| e.to_string())?;
-                let bytes = read_small_file(&path).map_err(|e| e.to_string())?.unwrap_or_default();
+                let bytes = read_small_file(&path)
+                    .map_err(|e| e.to_string())?
+                    .unwrap_or_default();
                 Keypair::from_protobuf_encoding(&bytes).map_err(|e| e.to_string())?;
                 Ok::<_, String>((name, bytes))
             };
             match read() {
                 Ok(key) => keys.push(key),
-                Err(reason) => left.push(Skipped { what: "key".into(), name: name.clone().unwrap_or(file), reason }),
+                Err(reason) => left.push(Skipped {
+                    what: "key".into(),
+                    name: name.clone().unwrap_or(file),
+                    reason,
+                }),
             }
         }
         keys.sort_by(|a, b| a.0.cmp(&b.0));
@@ -226,8 +292,15 @@ impl KuboKeys {
     /// The node's own key.
     pub fn identity(&self) -> Result<Keypair, ContentError> {
         let text = read_small_file(&self.dir.join("config"))?;
-        let key = text.ok_or_else(|| "the file is missing".to_owned()).and_then(|text| identity_from_config(&text));
-        key.map_err(|reason| not_one(&self.dir, format!("its config has no identity to import: {reason}")))
+        let key = text
+            .ok_or_else(|| "the file is missing".to_owned())
+            .and_then(|text| identity_from_config(&text));
+        key.map_err(|reason| {
+            not_one(
+                &self.dir,
+                format!("its config has no identity to import: {reason}"),
+            )
+        })
     }
 }
 
@@ -245,6 +318,8 @@ pub(super) fn identity_from_config(settings: &[u8]) -> Result<Keypair, String> {
         priv_key: String,
     }
     let settings: Settings = serde_json::from_slice(settings).map_err(|e| e.to_string())?;
-    let bytes = BASE64.decode(settings.identity.priv_key.as_bytes()).map_err(|e| e.to_string())?;
+    let bytes = BASE64
+        .decode(settings.identity.priv_key.as_bytes())
+        .map_err(|e| e.to_string())?;
     Keypair::from_protobuf_encoding(&bytes).map_err(|e| e.to_string())
 }

@@ -62,43 +62,74 @@ struct Record {
 impl Datastore {
     /// Copies the datastore in `dir` to a new folder in `scratch`; blocks.
     pub fn copy(dir: &Path, scratch: &Path) -> Result<Datastore, ContentError> {
-        let copy = tempfile::Builder::new().prefix("import-").tempdir_in(scratch);
+        let copy = tempfile::Builder::new()
+            .prefix("import-")
+            .tempdir_in(scratch);
         let copy = copy.map_err(|e| ContentError::io(scratch, e))?;
         let entries = fs::read_dir(dir).map_err(|e| ContentError::io(dir, e))?;
         let mut current = false;
         for entry in entries {
             let path = entry.map_err(|e| ContentError::io(dir, e))?.path();
-            let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
-            let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+            let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
+                continue;
+            };
+            let extension = path
+                .extension()
+                .and_then(|extension| extension.to_str())
+                .unwrap_or_default();
             current |= name == "CURRENT";
-            if name != "CURRENT" && !name.starts_with("MANIFEST-") && !DATA_EXTENSIONS.contains(&extension) {
+            if name != "CURRENT"
+                && !name.starts_with("MANIFEST-")
+                && !DATA_EXTENSIONS.contains(&extension)
+            {
                 continue;
             }
             let error = |e| ContentError::io(&path, e);
             let file = open(&path).map_err(error)?;
             if file.metadata().map_err(error)?.len() > MAX_FILE_BYTES {
-                return Err(Self::damaged(&path, format!("it is longer than {MAX_FILE_BYTES} bytes")));
+                return Err(Self::damaged(
+                    &path,
+                    format!("it is longer than {MAX_FILE_BYTES} bytes"),
+                ));
             }
             let mut bytes = Vec::new();
-            file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).map_err(error)?;
+            file.take(MAX_FILE_BYTES)
+                .read_to_end(&mut bytes)
+                .map_err(error)?;
             let checked = match extension {
                 "ldb" | "sst" => leveldb_checksums::check_table(&bytes),
                 _ if name == "CURRENT" => Ok(()),
                 _ => leveldb_checksums::check_log(&bytes),
             };
             checked.map_err(|reason| Self::damaged(&path, reason))?;
-            fs::write(copy.path().join(name), bytes).map_err(|e| ContentError::io(copy.path(), e))?;
+            fs::write(copy.path().join(name), bytes)
+                .map_err(|e| ContentError::io(copy.path(), e))?;
         }
         if !current {
             let reason = "it has no file CURRENT, so that it is no LevelDB".into();
-            return Err(TransferError::NotOne { dir: dir.into(), reason }.into());
+            return Err(TransferError::NotOne {
+                dir: dir.into(),
+                reason,
+            }
+            .into());
         }
-        Ok(Datastore { original: dir.into(), copy: Arc::new(copy), thread: OnceLock::new() })
+        Ok(Datastore {
+            original: dir.into(),
+            copy: Arc::new(copy),
+            thread: OnceLock::new(),
+        })
     }
 
     fn damaged(original: &Path, reason: impl ToString) -> ContentError {
-        let reason = format!("{}; start Kubo on it, which repairs what can be, then import again", reason.to_string());
-        TransferError::NotOne { dir: original.into(), reason }.into()
+        let reason = format!(
+            "{}; start Kubo on it, which repairs what can be, then import again",
+            reason.to_string()
+        );
+        TransferError::NotOne {
+            dir: original.into(),
+            reason,
+        }
+        .into()
     }
 
     fn thread(&self) -> &mpsc::Sender<Job> {
@@ -106,7 +137,10 @@ impl Datastore {
             let (sender, mut waiting) = mpsc::channel::<Job>(QUEUE);
             let copy = Arc::clone(&self.copy);
             crate::base::spawn_blocking(move || {
-                let options = Options { create_if_missing: false, ..Options::default() };
+                let options = Options {
+                    create_if_missing: false,
+                    ..Options::default()
+                };
                 let mut db = DB::open(copy.path(), options).map_err(|e| e.to_string());
                 while let Some(job) = waiting.blocking_recv() {
                     job(db.as_mut().map_err(|reason| &**reason));
@@ -124,23 +158,30 @@ impl Datastore {
         let (done, outcome) = oneshot::channel();
         let original = self.original.clone();
         let job: Job = Box::new(move |db| {
-            let result = db.map_err(|reason| Self::damaged(&original, reason)).and_then(|db| job(db, &original));
+            let result = db
+                .map_err(|reason| Self::damaged(&original, reason))
+                .and_then(|db| job(db, &original));
             drop(done.send(result));
         });
         // After a panic both the send and the receive fail.
         let _ = self.thread().send(job).await;
-        outcome.await.unwrap_or_else(|_| Err(Self::damaged(&self.original, "it is malformed")))
+        outcome
+            .await
+            .unwrap_or_else(|_| Err(Self::damaged(&self.original, "it is malformed")))
     }
 
     /// The value of a key.
     pub async fn row(&self, key: Vec<u8>) -> Result<Option<Vec<u8>>, ContentError> {
-        self.on_thread(move |db, _| Ok(db.get(&key).map(|value| value.to_vec()))).await
+        self.on_thread(move |db, _| Ok(db.get(&key).map(|value| value.to_vec())))
+            .await
     }
 
     /// The root of the files tree.
     pub async fn files_root(&self) -> Result<Option<Cid>, ContentError> {
         self.on_thread(|db, original| {
-            let Some(bytes) = db.get(FILES_ROOT) else { return Ok(None) };
+            let Some(bytes) = db.get(FILES_ROOT) else {
+                return Ok(None);
+            };
             cid::from_bytes(&bytes)
                 .map(Some)
                 .map_err(|e| Self::damaged(original, format!("the files tree's root: {e}")))
@@ -149,13 +190,18 @@ impl Datastore {
     }
 
     /// Sends every pin. The receiver must not call other methods meanwhile, as this blocks the thread.
-    pub async fn pins(&self, sender: mpsc::Sender<Result<Pin, ContentError>>) -> Result<(), ContentError> {
+    pub async fn pins(
+        &self,
+        sender: mpsc::Sender<Result<Pin, ContentError>>,
+    ) -> Result<(), ContentError> {
         self.on_thread(move |db, original| {
             let broken = |e: rusty_leveldb::Status| Self::damaged(original, e);
             let (mut recursive, mut direct) = (0u64, 0u64);
             let mut rows = db.new_iter().map_err(broken)?;
             for_each_row(&mut rows, PINS, |_, value| {
-                let Some(pin) = decode_pin(value).map_err(|reason| Self::damaged(original, reason))? else {
+                let Some(pin) =
+                    decode_pin(value).map_err(|reason| Self::damaged(original, reason))?
+                else {
                     return Ok(true);
                 };
                 match pin.kind {
@@ -197,7 +243,9 @@ fn for_each_row(
 ) -> Result<(), ContentError> {
     rows.seek(prefix);
     while rows.valid() {
-        let Some((key, value)) = rows.current() else { break };
+        let Some((key, value)) = rows.current() else {
+            break;
+        };
         if !key.starts_with(prefix) || !row(&key, &value)? {
             break;
         }
@@ -208,14 +256,19 @@ fn for_each_row(
 
 /// Decodes a pin record; `None` for kinds other than recursive and direct.
 pub(super) fn decode_pin(bytes: &[u8]) -> Result<Option<Pin>, String> {
-    let record: Record = cbor::from_slice(bytes, MAX_RECORD_BYTES).map_err(|e| format!("the record of a pin: {e}"))?;
+    let record: Record = cbor::from_slice(bytes, MAX_RECORD_BYTES)
+        .map_err(|e| format!("the record of a pin: {e}"))?;
     let cid = cid::from_bytes(&record.cid).map_err(|e| format!("the record of a pin: {e}"))?;
     let kind = match record.mode {
         0 => PinKind::Recursive,
         1 => PinKind::Direct,
         _ => return Ok(None),
     };
-    Ok(Some(Pin { cid, kind, name: fitting_name(record.name) }))
+    Ok(Some(Pin {
+        cid,
+        kind,
+        name: fitting_name(record.name),
+    }))
 }
 
 #[cfg(test)]
@@ -227,7 +280,13 @@ mod tests {
     fn unpacked() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kubo-repo.tar.gz");
-        let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status().unwrap();
+        let status = Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .arg("-C")
+            .arg(dir.path())
+            .status()
+            .unwrap();
         assert!(status.success());
         dir
     }
@@ -274,20 +333,44 @@ mod tests {
         let dir = unpacked();
         let log = dir.path().join("kubo/datastore/000062.log");
         // A sparse file, which takes no disk space.
-        fs::File::options().write(true).open(&log).unwrap().set_len(MAX_FILE_BYTES + 1).unwrap();
-        assert!(pins(dir.path()).await.unwrap_err().to_string().contains("longer"));
+        fs::File::options()
+            .write(true)
+            .open(&log)
+            .unwrap()
+            .set_len(MAX_FILE_BYTES + 1)
+            .unwrap();
+        assert!(
+            pins(dir.path())
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("longer")
+        );
         fs::remove_file(&log).unwrap();
         assert!(Command::new("mkfifo").arg(&log).status().unwrap().success());
-        assert!(pins(dir.path()).await.unwrap_err().to_string().contains("no file"));
+        assert!(
+            pins(dir.path())
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("no file")
+        );
     }
 
     #[test]
     fn records_of_pins_have_limits() {
         // {"cid": h'..', "mode": 0} of the empty directory, and invalid records.
         let mut record = vec![0xa2, 0x63, b'c', b'i', b'd', 0x58, 34];
-        record.extend(cid::parse("QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn").unwrap().to_bytes());
+        record.extend(
+            cid::parse("QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn")
+                .unwrap()
+                .to_bytes(),
+        );
         record.extend([0x64, b'm', b'o', b'd', b'e', 0]);
-        assert_eq!(decode_pin(&record).unwrap().unwrap().kind, PinKind::Recursive);
+        assert_eq!(
+            decode_pin(&record).unwrap().unwrap().kind,
+            PinKind::Recursive
+        );
         *record.last_mut().unwrap() = 1;
         assert_eq!(decode_pin(&record).unwrap().unwrap().kind, PinKind::Direct);
         *record.last_mut().unwrap() = 3;

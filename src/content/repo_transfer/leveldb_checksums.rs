@@ -19,7 +19,11 @@ const RECORD_HEADER_BYTES: usize = 7;
 
 /// Verifies every block of a table; the error says which check failed.
 pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
-    let footer = table.len().checked_sub(FOOTER_BYTES).map(|at| &table[at..]).ok_or("it is cut off")?;
+    let footer = table
+        .len()
+        .checked_sub(FOOTER_BYTES)
+        .map(|at| &table[at..])
+        .ok_or("it is cut off")?;
     if footer[40..] != MAGIC.to_le_bytes() {
         return Err("it does not end like a table".into());
     }
@@ -28,8 +32,13 @@ pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
     block(table, meta)?;
     let index = block(table, index)?;
     // The index has entries, restart offsets, and the number of restarts.
-    let count = index.last_chunk().map(|count| u32::from_le_bytes(*count) as usize).ok_or("its index is cut off")?;
-    let entries = count.checked_mul(4).and_then(|bytes| index.len().checked_sub(bytes.checked_add(4)?));
+    let count = index
+        .last_chunk()
+        .map(|count| u32::from_le_bytes(*count) as usize)
+        .ok_or("its index is cut off")?;
+    let entries = count
+        .checked_mul(4)
+        .and_then(|bytes| index.len().checked_sub(bytes.checked_add(4)?));
     let mut rest = &index[..entries.ok_or("its index is cut off")?];
     let mut end = 0;
     while !rest.is_empty() {
@@ -54,11 +63,16 @@ pub(super) fn check_log(log: &[u8]) -> Result<(), String> {
         // A rest shorter than a header is padding.
         while let Some((head, body)) = rest.split_first_chunk::<RECORD_HEADER_BYTES>() {
             let [a, b, c, d, low, high, kind] = *head;
-            let (stored, len) = (u32::from_le_bytes([a, b, c, d]), usize::from(u16::from_le_bytes([low, high])));
+            let (stored, len) = (
+                u32::from_le_bytes([a, b, c, d]),
+                usize::from(u16::from_le_bytes([low, high])),
+            );
             let sum = crc32c::crc32c(&[kind]);
             rest = match body.split_at_checked(len) {
                 Some((data, left)) if masked(crc32c::crc32c_append(sum, data)) == stored => left,
-                None if block.len() < LOG_BLOCK_BYTES && !prefix_matches(body, sum, stored) => return Ok(()),
+                None if block.len() < LOG_BLOCK_BYTES && !prefix_matches(body, sum, stored) => {
+                    return Ok(());
+                }
                 _ => return Err("a record of it does not have its checksum".into()),
             };
         }
@@ -81,7 +95,9 @@ fn masked(sum: u32) -> u32 {
 
 /// A block's bytes, if its checksum is valid.
 fn block(table: &[u8], (at, len): (usize, usize)) -> Result<&[u8], String> {
-    let whole = at.checked_add(len).and_then(|end| table.get(at..end.checked_add(TRAILER_BYTES)?));
+    let whole = at
+        .checked_add(len)
+        .and_then(|end| table.get(at..end.checked_add(TRAILER_BYTES)?));
     let whole = whole.ok_or("it says of a block that it lies behind its end")?;
     let (body, sum) = whole.split_at(len + 1);
     let stored = u32::from_le_bytes(sum.try_into().expect("a trailer is a byte and a checksum"));
@@ -143,7 +159,12 @@ pub(super) fn with_index(index: &[u8]) -> Vec<u8> {
 pub(super) fn record(data: &[u8]) -> Vec<u8> {
     let body = [&[1], data].concat();
     let len = (data.len() as u16).to_le_bytes();
-    [&masked(crc32c::crc32c(&body)).to_le_bytes()[..], &len, &body].concat()
+    [
+        &masked(crc32c::crc32c(&body)).to_le_bytes()[..],
+        &len,
+        &body,
+    ]
+    .concat()
 }
 
 #[cfg(test)]

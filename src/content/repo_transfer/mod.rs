@@ -53,7 +53,10 @@ use crate::{base::Cid, store::Pin};
 
 /// Opens a regular file of the source repo. Other types are an error, as a pipe would block forever.
 fn open(path: &Path) -> io::Result<File> {
-    let file = File::options().read(true).custom_flags(OFlags::NONBLOCK.bits() as i32).open(path)?;
+    let file = File::options()
+        .read(true)
+        .custom_flags(OFlags::NONBLOCK.bits() as i32)
+        .open(path)?;
     if file.metadata()?.is_file() {
         Ok(file)
     } else {
@@ -127,7 +130,11 @@ pub struct Skipped {
 
 /// Skipped items for keys that the import does not include.
 fn skipped_keys(names: Vec<String>) -> Vec<Skipped> {
-    let left = |name| Skipped { what: "key".into(), name, reason: "take it too with --with-keys".into() };
+    let left = |name| Skipped {
+        what: "key".into(),
+        name,
+        reason: "take it too with --with-keys".into(),
+    };
     names.into_iter().map(left).collect()
 }
 
@@ -213,7 +220,10 @@ impl Content {
         files: FilesImport,
     ) -> BoxStream<'static, Result<ImportEvent, ContentError>> {
         let content = self.clone();
-        channel_stream(64, move |sender| import::run(content, origin, files, sender)).boxed()
+        channel_stream(64, move |sender| {
+            import::run(content, origin, files, sender)
+        })
+        .boxed()
     }
 }
 

@@ -30,7 +30,11 @@ impl PinSpool {
     /// An empty list; the system removes its file in `dir` when the process ends.
     pub fn new(dir: &Path) -> Result<PinSpool, ContentError> {
         let file = tempfile::tempfile_in(dir).map_err(write_error)?;
-        Ok(PinSpool { file: BufWriter::new(file), count: 0, bytes: 0 })
+        Ok(PinSpool {
+            file: BufWriter::new(file),
+            count: 0,
+            bytes: 0,
+        })
     }
 
     pub fn push(&mut self, pin: &Pin) -> Result<(), ContentError> {
@@ -38,7 +42,10 @@ impl PinSpool {
         line.push(b'\n');
         self.bytes += line.len() as u64;
         if self.bytes > MAX_LIST_BYTES {
-            let (what, reason) = ("the list of pins".into(), format!("it has no end within {MAX_LIST_BYTES} bytes"));
+            let (what, reason) = (
+                "the list of pins".into(),
+                format!("it has no end within {MAX_LIST_BYTES} bytes"),
+            );
             return Err(TransferError::Damaged { what, reason }.into());
         }
         self.file.write_all(&line).map_err(write_error)?;
@@ -52,7 +59,10 @@ impl PinSpool {
 
     /// The list, from its beginning.
     pub fn read(self) -> Result<PinReader, ContentError> {
-        let mut file = self.file.into_inner().map_err(|e| write_error(e.into_error()))?;
+        let mut file = self
+            .file
+            .into_inner()
+            .map_err(|e| write_error(e.into_error()))?;
         file.rewind().map_err(write_error)?;
         Ok(PinReader::new(file, "the list of pins"))
     }
@@ -72,7 +82,11 @@ pub(super) struct PinReader<R = File> {
 impl<R: io::Read> PinReader<R> {
     /// Reads `file`, called `what` in messages.
     pub fn new(file: R, what: impl Into<String>) -> PinReader<R> {
-        PinReader { file: BufReader::new(file), what: what.into(), line: 0 }
+        PinReader {
+            file: BufReader::new(file),
+            what: what.into(),
+            line: 0,
+        }
     }
 
     /// The next pin.
@@ -84,13 +98,18 @@ impl<R: io::Read> PinReader<R> {
         self.line += 1;
         let damaged = |reason: String| {
             let what = self.what.clone();
-            ContentError::from(TransferError::Damaged { what, reason: format!("line {}: {reason}", self.line) })
+            ContentError::from(TransferError::Damaged {
+                what,
+                reason: format!("line {}: {reason}", self.line),
+            })
         };
         if read == 0 {
             return Ok(None);
         }
         if line.pop() != Some(b'\n') {
-            return Err(damaged(format!("it is cut off, or longer than {limit} bytes")));
+            return Err(damaged(format!(
+                "it is cut off, or longer than {limit} bytes"
+            )));
         }
         let row: PinRow = serde_json::from_slice(&line).map_err(|e| damaged(e.to_string()))?;
         Pin::try_from(row).map(Some).map_err(damaged)

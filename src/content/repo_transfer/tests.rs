@@ -17,8 +17,8 @@ use futures::{
 };
 
 use super::{
-    ExportFolder, ExportPiece, ExportWriter, Exported, FilesImport, ImportEvent, ImportProgress, ImportSource,
-    SourceBlock,
+    ExportFolder, ExportPiece, ExportWriter, Exported, FilesImport, ImportEvent, ImportProgress,
+    ImportSource, SourceBlock,
 };
 use crate::{
     base::{Cid, Codec, Hash, MAX_BLOCK_BYTES},
@@ -27,7 +27,11 @@ use crate::{
 };
 
 fn content(dir: &Path) -> Content {
-    Content::new(Repo::open(dir, StoreOptions::default()).unwrap(), None, None)
+    Content::new(
+        Repo::open(dir, StoreOptions::default()).unwrap(),
+        None,
+        None,
+    )
 }
 
 /// A repo with folders, a large file, named and direct pins, unpinned blocks and a files tree.
@@ -39,15 +43,37 @@ async fn filled(dir: &Path) -> Content {
         fs::write(tree.join(format!("deep/er/{n}")), format!("file {n}")).unwrap();
     }
     fs::write(tree.join("large"), vec![7u8; 700_000]).unwrap();
-    let options = AddOptions { pin_name: Some("the tree".into()), ..AddOptions::default() };
+    let options = AddOptions {
+        pin_name: Some("the tree".into()),
+        ..AddOptions::default()
+    };
     content.add_path(&tree, true, options).await.unwrap();
-    let direct = content.block_put("direct", BlockFormat::default(), false).await.unwrap();
-    content.pin(&direct, PinKind::Direct, Some("näme".into())).await.unwrap();
-    content.block_put("nothing keeps this", BlockFormat::default(), false).await.unwrap();
-    let file = content.block_put("in the files tree", BlockFormat::default(), false).await.unwrap();
+    let direct = content
+        .block_put("direct", BlockFormat::default(), false)
+        .await
+        .unwrap();
+    content
+        .pin(&direct, PinKind::Direct, Some("näme".into()))
+        .await
+        .unwrap();
+    content
+        .block_put("nothing keeps this", BlockFormat::default(), false)
+        .await
+        .unwrap();
+    let file = content
+        .block_put("in the files tree", BlockFormat::default(), false)
+        .await
+        .unwrap();
     let at = FilesPath::parse("/kept/file").unwrap();
-    let made = crate::content::mfs::CpOptions { parents: true, ..Default::default() };
-    content.files().cp(&format!("/ipfs/{file}"), &at, &made, true).await.unwrap();
+    let made = crate::content::mfs::CpOptions {
+        parents: true,
+        ..Default::default()
+    };
+    content
+        .files()
+        .cp(&format!("/ipfs/{file}"), &at, &made, true)
+        .await
+        .unwrap();
     content
 }
 
@@ -86,7 +112,9 @@ async fn import(
     let mut events = to.import_repo(origin, files);
     while let Some(event) = events.try_next().await? {
         match event {
-            ImportEvent::LeftBehind(one) => left.push(format!("{} {}: {}", one.what, one.name, one.reason)),
+            ImportEvent::LeftBehind(one) => {
+                left.push(format!("{} {}: {}", one.what, one.name, one.reason))
+            }
             ImportEvent::Done(moved) => done = Some(moved),
             ImportEvent::Progress(_) => {}
         }
@@ -100,17 +128,26 @@ async fn an_import_copies_everything_and_nothing_twice() {
     let from = filled(dir.path()).await;
     let out = dir.path().join("export");
     let done = export(&from, &out).await;
-    assert_eq!((done.blocks, done.pins, done.damaged), (blocks(&from).await.len() as u64, 2, 0));
+    assert_eq!(
+        (done.blocks, done.pins, done.damaged),
+        (blocks(&from).await.len() as u64, 2, 0)
+    );
     assert!(!dir.path().join("export.partial").exists());
     let to = content(&dir.path().join("to"));
     let folder = || Arc::new(ExportFolder::open(&out).unwrap());
     let (moved, left) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
-    assert_eq!((moved.blocks, moved.pins_brought, left.len()), (done.blocks, 2, 0));
+    assert_eq!(
+        (moved.blocks, moved.pins_brought, left.len()),
+        (done.blocks, 2, 0)
+    );
     assert_eq!(blocks(&to).await, blocks(&from).await);
     assert_eq!(pins(&to), pins(&from));
     assert_eq!(to.files().root().unwrap(), from.files().root().unwrap());
     let (again, _) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
-    assert_eq!((again.blocks, again.pins_brought, again.pins_here), (0, 0, 2));
+    assert_eq!(
+        (again.blocks, again.pins_brought, again.pins_here),
+        (0, 0, 2)
+    );
     // Existing files are not overwritten.
     assert!(ExportWriter::begin(&out).is_err());
 }
@@ -146,40 +183,93 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
     let few = whole[..whole.len() / 3].to_vec();
     let pins_path = out.join("pins.jsonl");
     let rows = fs::read(&pins_path).unwrap();
-    for (n, (what, bytes, said)) in
-        [("a bit flipped", bent, "block "), ("cut off", few, "archive ")].into_iter().enumerate()
+    for (n, (what, bytes, said)) in [
+        ("a bit flipped", bent, "block "),
+        ("cut off", few, "archive "),
+    ]
+    .into_iter()
+    .enumerate()
     {
         fs::write(&car, bytes).unwrap();
         let to = content(&dir.path().join(format!("to-{n}")));
-        let (moved, left) =
-            import(&to, Arc::new(ExportFolder::open(&out).unwrap()), FilesImport::AsRoot).await.unwrap();
-        assert!(moved.blocks > 5 && moved.blocks < blocks(&from).await.len() as u64, "{what}: {moved:?}");
-        assert!(left.iter().any(|left| left.starts_with(said)), "{what}: {left:?}");
+        let (moved, left) = import(
+            &to,
+            Arc::new(ExportFolder::open(&out).unwrap()),
+            FilesImport::AsRoot,
+        )
+        .await
+        .unwrap();
+        assert!(
+            moved.blocks > 5 && moved.blocks < blocks(&from).await.len() as u64,
+            "{what}: {moved:?}"
+        );
+        assert!(
+            left.iter().any(|left| left.starts_with(said)),
+            "{what}: {left:?}"
+        );
         let lacking = left.iter().filter(|left| left.starts_with("pin ")).count();
         assert_eq!(pins(&to).len() + lacking, 2, "{what}: {left:?}");
-        for pin in pins(&to).iter().filter(|pin| pin.kind == PinKind::Recursive) {
-            assert!(to.offline().fetch(&pin.cid).await.is_ok(), "{what}: a pin without all its blocks");
+        for pin in pins(&to)
+            .iter()
+            .filter(|pin| pin.kind == PinKind::Recursive)
+        {
+            assert!(
+                to.offline().fetch(&pin.cid).await.is_ok(),
+                "{what}: a pin without all its blocks"
+            );
         }
     }
     let cases: [(&str, Vec<u8>); 2] = [
-        ("a pin missing", rows[..rows.iter().position(|b| *b == b'\n').unwrap() + 1].to_vec()),
+        (
+            "a pin missing",
+            rows[..rows.iter().position(|b| *b == b'\n').unwrap() + 1].to_vec(),
+        ),
         ("an endless line", vec![b'x'; 10_000]),
     ];
     fs::write(&car, &whole).unwrap();
     for (n, (what, pin_bytes)) in cases.into_iter().enumerate() {
         fs::write(&pins_path, pin_bytes).unwrap();
         let to = content(&dir.path().join(format!("no-{n}")));
-        let (_, left) = import(&to, Arc::new(ExportFolder::open(&out).unwrap()), FilesImport::AsRoot).await.unwrap();
-        assert!(left.iter().any(|left| left.starts_with("archive pins.jsonl")), "{what}: {left:?}");
-        assert_eq!((pins(&to).len(), to.files().root().unwrap()), (1 - n, from.files().root().unwrap()), "{what}");
+        let (_, left) = import(
+            &to,
+            Arc::new(ExportFolder::open(&out).unwrap()),
+            FilesImport::AsRoot,
+        )
+        .await
+        .unwrap();
+        assert!(
+            left.iter()
+                .any(|left| left.starts_with("archive pins.jsonl")),
+            "{what}: {left:?}"
+        );
+        assert_eq!(
+            (pins(&to).len(), to.files().root().unwrap()),
+            (1 - n, from.files().root().unwrap()),
+            "{what}"
+        );
     }
     fs::write(&pins_path, rows).unwrap();
     let to = content(&dir.path().join("to-0"));
-    let (moved, _) = import(&to, Arc::new(ExportFolder::open(&out).unwrap()), FilesImport::AsRoot).await.unwrap();
-    assert_eq!((moved.pins_brought + moved.pins_here, pins(&to)), (2, pins(&from)));
+    let (moved, _) = import(
+        &to,
+        Arc::new(ExportFolder::open(&out).unwrap()),
+        FilesImport::AsRoot,
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        (moved.pins_brought + moved.pins_here, pins(&to)),
+        (2, pins(&from))
+    );
     fs::write(out.join("repo.json"), "{").unwrap();
     assert!(ExportFolder::open(&out).is_err());
-    assert!(ExportFolder::open(dir.path()).err().unwrap().to_string().contains("repo export"));
+    assert!(
+        ExportFolder::open(dir.path())
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("repo export")
+    );
 }
 
 #[tokio::test]
@@ -189,9 +279,19 @@ async fn local_files_trees_are_not_replaced() {
     let out = dir.path().join("export");
     export(&from, &out).await;
     let to = content(&dir.path().join("to"));
-    to.files().mkdir(&FilesPath::parse("/mine").unwrap(), &Default::default(), true).await.unwrap();
+    to.files()
+        .mkdir(
+            &FilesPath::parse("/mine").unwrap(),
+            &Default::default(),
+            true,
+        )
+        .await
+        .unwrap();
     let folder = || Arc::new(ExportFolder::open(&out).unwrap());
-    let error = import(&to, folder(), FilesImport::AsRoot).await.unwrap_err().to_string();
+    let error = import(&to, folder(), FilesImport::AsRoot)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("--files-to"), "{error}");
     // It was refused before any copy.
     assert!(pins(&to).is_empty());
@@ -199,14 +299,19 @@ async fn local_files_trees_are_not_replaced() {
     assert_eq!((moved.pins_brought, moved.files_root), (2, None));
     let path = FilesPath::parse("/theirs").unwrap();
     for _ in 0..2 {
-        import(&to, folder(), FilesImport::Into(path.clone())).await.unwrap();
+        import(&to, folder(), FilesImport::Into(path.clone()))
+            .await
+            .unwrap();
         let stat = to.files().stat("/theirs", false).await.unwrap();
         assert_eq!(stat.cid, from.files().root().unwrap());
         to.files().stat("/mine", false).await.unwrap();
     }
     // A different existing directory is detected before any copy.
     let mine = FilesPath::parse("/mine").unwrap();
-    let error = import(&to, folder(), FilesImport::Into(mine)).await.unwrap_err().to_string();
+    let error = import(&to, folder(), FilesImport::Into(mine))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("files rm -r /mine"), "{error}");
 }
 
@@ -226,7 +331,14 @@ impl FaultySource {
     fn of(from: &Content) -> FaultySource {
         let files = Some(from.files().root().unwrap());
         let (lies, breaks_after) = (Vec::new(), AtomicUsize::new(usize::MAX));
-        FaultySource { from: from.clone(), pins: pins(from), files, lies, asked: Mutex::default(), breaks_after }
+        FaultySource {
+            from: from.clone(),
+            pins: pins(from),
+            files,
+            lies,
+            asked: Mutex::default(),
+            breaks_after,
+        }
     }
 }
 
@@ -252,7 +364,13 @@ impl ImportSource for FaultySource {
             if let Some((_, lie)) = self.lies.iter().find(|(lied, _)| *lied == cid) {
                 return Ok(lie.clone());
             }
-            Ok(self.from.repo().blocks().get(&cid).await?.map_or(SourceBlock::Missing, SourceBlock::Bytes))
+            Ok(self
+                .from
+                .repo()
+                .blocks()
+                .get(&cid)
+                .await?
+                .map_or(SourceBlock::Missing, SourceBlock::Bytes))
         }
         .boxed()
     }
@@ -265,21 +383,39 @@ async fn an_interrupted_import_continues() {
     let to = content(&dir.path().join("to"));
     let whole = FaultySource::of(&from);
     whole.breaks_after.store(40, Ordering::Relaxed);
-    let error = import(&to, Arc::new(whole), FilesImport::AsRoot).await.unwrap_err().to_string();
+    let error = import(&to, Arc::new(whole), FilesImport::AsRoot)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("run the same again"), "{error}");
     assert!(pins(&to).is_empty());
     let had = blocks(&to).await;
     // At the 41st request at most 32 are in flight.
     assert!(had.len() >= 9, "{}", had.len());
     let rest = Arc::new(FaultySource::of(&from));
-    let (moved, left) = import(&to, rest.clone(), FilesImport::AsRoot).await.unwrap();
+    let (moved, left) = import(&to, rest.clone(), FilesImport::AsRoot)
+        .await
+        .unwrap();
     assert!(left.is_empty());
-    assert!(rest.asked.lock().unwrap().iter().all(|cid| !had.contains(cid)));
+    assert!(
+        rest.asked
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|cid| !had.contains(cid))
+    );
     assert_eq!((moved.pins_brought, pins(&to)), (2, pins(&from)));
     assert_eq!(to.files().root().unwrap(), from.files().root().unwrap());
     // Blocks without a root are not imported from a source that is read block by block.
     assert_eq!(blocks(&to).await.len() + 1, blocks(&from).await.len());
-    assert!(to.check_pins().try_collect::<Vec<_>>().await.unwrap().iter().all(|check| check.ok));
+    assert!(
+        to.check_pins()
+            .try_collect::<Vec<_>>()
+            .await
+            .unwrap()
+            .iter()
+            .all(|check| check.ok)
+    );
 }
 
 #[tokio::test]
@@ -287,10 +423,20 @@ async fn incomplete_roots_are_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
     let all = pins(&from);
-    let tree = all.iter().find(|pin| pin.kind == PinKind::Recursive).unwrap().clone();
+    let tree = all
+        .iter()
+        .find(|pin| pin.kind == PinKind::Recursive)
+        .unwrap()
+        .clone();
     let below: Vec<Cid> = from
         .offline()
-        .refs(vec![tree.cid], crate::content::RefsOptions { unique: true, ..Default::default() })
+        .refs(
+            vec![tree.cid],
+            crate::content::RefsOptions {
+                unique: true,
+                ..Default::default()
+            },
+        )
         .map_ok(|found| found.to)
         .try_collect()
         .await
@@ -305,17 +451,43 @@ async fn incomplete_roots_are_skipped() {
     for (n, lie) in lies.into_iter().enumerate() {
         let to = content(&dir.path().join(format!("to-{n}")));
         // Shares the whole tree except the root, and is imported after it.
-        let other = from.block_put(format!("shares nothing {n}"), BlockFormat::default(), true).await.unwrap();
-        let mut fake = FaultySource { lies: vec![(leaf, lie)], ..FaultySource::of(&from) };
-        fake.pins.push(Pin { cid: other, kind: PinKind::Recursive, name: None });
-        fake.pins.push(Pin { cid: below[0], kind: PinKind::Direct, name: None });
+        let other = from
+            .block_put(format!("shares nothing {n}"), BlockFormat::default(), true)
+            .await
+            .unwrap();
+        let mut fake = FaultySource {
+            lies: vec![(leaf, lie)],
+            ..FaultySource::of(&from)
+        };
+        fake.pins.push(Pin {
+            cid: other,
+            kind: PinKind::Recursive,
+            name: None,
+        });
+        fake.pins.push(Pin {
+            cid: below[0],
+            kind: PinKind::Direct,
+            name: None,
+        });
         let count = fake.pins.len() as u64;
-        let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot).await.unwrap();
+        let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot)
+            .await
+            .unwrap();
         assert_eq!((moved.pins, moved.left_behind), (count, 1), "{left:?}");
-        assert!(left[0].contains(&tree.cid.to_string()) && left[0].contains(&leaf.to_string()), "{left:?}");
+        assert!(
+            left[0].contains(&tree.cid.to_string()) && left[0].contains(&leaf.to_string()),
+            "{left:?}"
+        );
         assert!(to.repo().pins().get(&tree.cid).unwrap().is_none());
         assert!(to.repo().pins().get(&other).unwrap().is_some());
-        assert!(to.check_pins().try_collect::<Vec<_>>().await.unwrap().iter().all(|check| check.ok));
+        assert!(
+            to.check_pins()
+                .try_collect::<Vec<_>>()
+                .await
+                .unwrap()
+                .iter()
+                .all(|check| check.ok)
+        );
     }
 }
 
@@ -325,16 +497,32 @@ async fn bad_blocks_of_a_files_tree_are_reported_and_missing_ones_counted() {
     let from = filled(dir.path()).await;
     let file = from.files().stat("/kept/file", false).await.unwrap().cid;
     let empty = *crate::content::block_source::empty_dir().cid();
-    for (n, lie) in [SourceBlock::Missing, SourceBlock::Bad("it cannot be read".into())].into_iter().enumerate() {
+    for (n, lie) in [
+        SourceBlock::Missing,
+        SourceBlock::Bad("it cannot be read".into()),
+    ]
+    .into_iter()
+    .enumerate()
+    {
         let to = content(&dir.path().join(format!("to-{n}")));
-        let directly = vec![Pin { cid: empty, kind: PinKind::Direct, name: None }];
+        let directly = vec![Pin {
+            cid: empty,
+            kind: PinKind::Direct,
+            name: None,
+        }];
         let fake = FaultySource {
             lies: vec![(file, lie), (empty, SourceBlock::Missing)],
             pins: directly,
             ..FaultySource::of(&from)
         };
-        let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot).await.unwrap();
-        assert_eq!((moved.files_missing as usize, left.len(), moved.pins_brought), (1 - n, n, 1), "{left:?}");
+        let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot)
+            .await
+            .unwrap();
+        assert_eq!(
+            (moved.files_missing as usize, left.len(), moved.pins_brought),
+            (1 - n, n, 1),
+            "{left:?}"
+        );
     }
 }
 
@@ -343,32 +531,74 @@ async fn existing_pins_keep_their_name_and_kind() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
     let to = content(&dir.path().join("to"));
-    let cid = from.block_put("both", BlockFormat::default(), false).await.unwrap();
-    to.block_put("both", BlockFormat::default(), false).await.unwrap();
-    to.pin(&cid, PinKind::Recursive, Some("mine".into())).await.unwrap();
-    let pin = |kind, name: &str| Pin { cid, kind, name: Some(name.into()) };
+    let cid = from
+        .block_put("both", BlockFormat::default(), false)
+        .await
+        .unwrap();
+    to.block_put("both", BlockFormat::default(), false)
+        .await
+        .unwrap();
+    to.pin(&cid, PinKind::Recursive, Some("mine".into()))
+        .await
+        .unwrap();
+    let pin = |kind, name: &str| Pin {
+        cid,
+        kind,
+        name: Some(name.into()),
+    };
     let fake = FaultySource {
-        pins: vec![pin(PinKind::Direct, "theirs"), pin(PinKind::Recursive, "theirs")],
+        pins: vec![
+            pin(PinKind::Direct, "theirs"),
+            pin(PinKind::Recursive, "theirs"),
+        ],
         ..FaultySource::of(&from)
     };
     let (moved, _) = import(&to, Arc::new(fake), FilesImport::No).await.unwrap();
-    assert_eq!((moved.pins_here, pins(&to)), (2, vec![pin(PinKind::Recursive, "mine")]));
+    assert_eq!(
+        (moved.pins_here, pins(&to)),
+        (2, vec![pin(PinKind::Recursive, "mine")])
+    );
     // A block of an unknown codec can only be pinned directly.
-    let odd = from.block_put("{", BlockFormat { codec: Codec::DagCbor, hash: Hash::Sha2_256, version: 1 }, false).await;
+    let odd = from
+        .block_put(
+            "{",
+            BlockFormat {
+                codec: Codec::DagCbor,
+                hash: Hash::Sha2_256,
+                version: 1,
+            },
+            false,
+        )
+        .await;
     let odd = odd.unwrap();
-    let rows = |kind| vec![Pin { cid: odd, kind, name: None }];
+    let rows = |kind| {
+        vec![Pin {
+            cid: odd,
+            kind,
+            name: None,
+        }]
+    };
     let (_, left) = import(
         &to,
-        Arc::new(FaultySource { pins: rows(PinKind::Recursive), ..FaultySource::of(&from) }),
+        Arc::new(FaultySource {
+            pins: rows(PinKind::Recursive),
+            ..FaultySource::of(&from)
+        }),
         FilesImport::No,
     )
     .await
     .unwrap();
     assert_eq!(left.len(), 1);
-    let (moved, _) =
-        import(&to, Arc::new(FaultySource { pins: rows(PinKind::Direct), ..FaultySource::of(&from) }), FilesImport::No)
-            .await
-            .unwrap();
+    let (moved, _) = import(
+        &to,
+        Arc::new(FaultySource {
+            pins: rows(PinKind::Direct),
+            ..FaultySource::of(&from)
+        }),
+        FilesImport::No,
+    )
+    .await
+    .unwrap();
     assert_eq!(moved.pins_brought, 1);
 }
 
@@ -397,7 +627,10 @@ async fn export_with_removals() -> (u32, usize, u64) {
                 // Between the roots and the blocks stored since.
                 if !disturbed {
                     disturbed = true;
-                    let direct = pins(&from).into_iter().find(|pin| pin.kind == PinKind::Direct).unwrap();
+                    let direct = pins(&from)
+                        .into_iter()
+                        .find(|pin| pin.kind == PinKind::Direct)
+                        .unwrap();
                     from.unpin(&direct.cid, None).await.unwrap();
                     from.block_remove(&[direct.cid], false).await.unwrap();
                 }
@@ -418,11 +651,16 @@ async fn a_block_that_is_removed_and_pinned_again_during_an_export_is_in_it() {
     const VICTIM: u8 = 40;
     let dir = tempfile::tempdir().unwrap();
     let from = content(&dir.path().join("repo"));
-    let put = async |n: u8, pin| from.block_put(vec![n; 256 * 1024], BlockFormat::default(), pin).await.unwrap();
+    let put = async |n: u8, pin| {
+        from.block_put(vec![n; 256 * 1024], BlockFormat::default(), pin)
+            .await
+            .unwrap()
+    };
     for n in 0..80 {
         put(n, false).await;
     }
-    let (victim, mut pieces, mut count, mut found) = (put(VICTIM, false).await, from.export_repo(), 0, false);
+    let (victim, mut pieces, mut count, mut found) =
+        (put(VICTIM, false).await, from.export_repo(), 0, false);
     while let Some(piece) = pieces.try_next().await.unwrap() {
         count += 1;
         match count {
@@ -439,13 +677,24 @@ async fn a_block_that_is_removed_and_pinned_again_during_an_export_is_in_it() {
 async fn damaged_blocks_are_listed_and_others_exported() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
-    let victim = from.block_put("a bit of this flips", BlockFormat::default(), true).await.unwrap();
+    let victim = from
+        .block_put("a bit of this flips", BlockFormat::default(), true)
+        .await
+        .unwrap();
     from.repo().close().await;
     drop(from);
-    let files = fs::read_dir(dir.path().join("repo/blocks")).unwrap().map(|file| file.unwrap().path());
-    let segment = files.into_iter().find(|file| file.extension().is_some_and(|ending| ending == "seg")).unwrap();
+    let files = fs::read_dir(dir.path().join("repo/blocks"))
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let segment = files
+        .into_iter()
+        .find(|file| file.extension().is_some_and(|ending| ending == "seg"))
+        .unwrap();
     let mut bytes = fs::read(&segment).unwrap();
-    let at = bytes.windows(19).position(|some| some == b"a bit of this flips").unwrap();
+    let at = bytes
+        .windows(19)
+        .position(|some| some == b"a bit of this flips")
+        .unwrap();
     bytes[at] ^= 1;
     fs::write(&segment, bytes).unwrap();
     let from = content(&dir.path().join("repo"));
@@ -466,16 +715,30 @@ async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
     let dir = tempfile::tempdir().unwrap();
     let from = content(&dir.path().join("repo"));
     let add = async |owner: &str, pin| {
-        let options = AddOptions { pin, hold: Some(owner.into()), ..AddOptions::default() };
+        let options = AddOptions {
+            pin,
+            hold: Some(owner.into()),
+            ..AddOptions::default()
+        };
         let cid = from.add_bytes(owner.to_owned(), options).await.unwrap().cid;
         from.repo().pins().hold(owner, &cid).await.unwrap();
         cid
     };
-    let (copy, own, _output) = (add("pin:a", false).await, add("pin:b", true).await, add("task:c", false).await);
+    let (copy, own, _output) = (
+        add("pin:a", false).await,
+        add("pin:b", true).await,
+        add("task:c", false).await,
+    );
     let out = dir.path().join("export");
     assert_eq!(export(&from, &out).await.pins, 2);
     let to = content(&dir.path().join("to"));
-    import(&to, Arc::new(ExportFolder::open(&out).unwrap()), FilesImport::No).await.unwrap();
+    import(
+        &to,
+        Arc::new(ExportFolder::open(&out).unwrap()),
+        FilesImport::No,
+    )
+    .await
+    .unwrap();
     let names = [copy, own].map(|cid| to.repo().pins().get(&cid).unwrap().unwrap().name);
     assert_eq!(names, [Some("cluster".into()), None]);
 }
@@ -486,9 +749,18 @@ async fn an_export_lists_pinned_blocks_that_the_store_has_lost() {
     let from = filled(dir.path()).await;
     let pins = pins(&from);
     let pin = |kind| pins.iter().find(|pin| pin.kind == kind).unwrap().cid;
-    let child = from.repo().blocks().links(&pin(PinKind::Recursive)).await.unwrap().unwrap()[0];
+    let child = from
+        .repo()
+        .blocks()
+        .links(&pin(PinKind::Recursive))
+        .await
+        .unwrap()
+        .unwrap()[0];
     let lost = [child, pin(PinKind::Direct)];
     from.repo().blocks().remove(lost.into()).await.unwrap();
     let done = export(&from, &dir.path().join("export")).await;
-    assert_eq!((done.damaged, BTreeSet::from_iter(done.left_out)), (2, lost.map(|cid| cid.to_string()).into()));
+    assert_eq!(
+        (done.damaged, BTreeSet::from_iter(done.left_out)),
+        (2, lost.map(|cid| cid.to_string()).into())
+    );
 }

@@ -47,7 +47,9 @@ fn put(out: &mut Vec<u8>, value: &Ipld, flavour: Flavour, depth: usize) -> Resul
         Ipld::Bytes(bytes) => text_of(out, 2, bytes),
         Ipld::List(items) => {
             put_head(out, 4, items.len() as u64);
-            items.iter().try_for_each(|item| put(out, item, flavour, depth + 1))?;
+            items
+                .iter()
+                .try_for_each(|item| put(out, item, flavour, depth + 1))?;
         }
         Ipld::Map(entries) => {
             put_head(out, 5, entries.len() as u64);
@@ -100,16 +102,31 @@ pub(in crate::dag) fn put_head(out: &mut Vec<u8>, major: u8, argument: u64) {
 
 /// An incomplete list or map.
 enum Container {
-    List { left: u64, items: Vec<Ipld> },
-    Map { left: u64, entries: Vec<(String, Ipld)>, key: Option<String> },
+    List {
+        left: u64,
+        items: Vec<Ipld>,
+    },
+    Map {
+        left: u64,
+        entries: Vec<(String, Ipld)>,
+        key: Option<String>,
+    },
 }
 
 pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
-    let mut reader = Reader { rest: bytes, flavour };
+    let mut reader = Reader {
+        rest: bytes,
+        flavour,
+    };
     let mut open: Vec<Container> = Vec::new();
     loop {
         // Inside a map a key precedes each value.
-        if let Some(Container::Map { key: key @ None, left: 1.., .. }) = open.last_mut() {
+        if let Some(Container::Map {
+            key: key @ None,
+            left: 1..,
+            ..
+        }) = open.last_mut()
+        {
             *key = Some(reader.key()?);
         }
         let mut value = match reader.item()? {
@@ -117,7 +134,10 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             Item::List(left) => {
                 reader.deeper(&open)?;
                 if left > 0 {
-                    open.push(Container::List { left, items: Vec::with_capacity(1) });
+                    open.push(Container::List {
+                        left,
+                        items: Vec::with_capacity(1),
+                    });
                     continue;
                 }
                 Ipld::List(Vec::new())
@@ -125,7 +145,11 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             Item::Map(left) => {
                 reader.deeper(&open)?;
                 if left > 0 {
-                    open.push(Container::Map { left, entries: Vec::with_capacity(1), key: None });
+                    open.push(Container::Map {
+                        left,
+                        entries: Vec::with_capacity(1),
+                        key: None,
+                    });
                     continue;
                 }
                 Ipld::Map(Vec::new())
@@ -178,11 +202,17 @@ impl<'a> Reader<'a> {
     }
 
     fn deeper(&self, open: &[Container]) -> Result<(), DagError> {
-        if open.len() >= MAX_DEPTH { Err(self.err("nested too deeply")) } else { Ok(()) }
+        if open.len() >= MAX_DEPTH {
+            Err(self.err("nested too deeply"))
+        } else {
+            Ok(())
+        }
     }
 
     fn take(&mut self, len: u64) -> Result<&'a [u8], DagError> {
-        let split = usize::try_from(len).ok().and_then(|len| self.rest.split_at_checked(len));
+        let split = usize::try_from(len)
+            .ok()
+            .and_then(|len| self.rest.split_at_checked(len));
         let (head, tail) = split.ok_or_else(|| self.err("truncated"))?;
         self.rest = tail;
         Ok(head)
@@ -196,7 +226,9 @@ impl<'a> Reader<'a> {
             0..=23 => u64::from(info),
             24..=27 => {
                 let bytes = self.take(1 << (info - 24))?;
-                let argument = bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+                let argument = bytes
+                    .iter()
+                    .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
                 let least = [24, 0x100, 0x1_0000, 0x1_0000_0000][usize::from(info - 24)];
                 if major != 7 && argument < least {
                     return Err(self.err("a number or length not in its shortest form"));
@@ -238,27 +270,40 @@ impl<'a> Reader<'a> {
             (_, 21) => Ipld::Bool(true),
             (_, 22) => Ipld::Null,
             (_, 25) if self.flavour == Flavour::Plain => self.float(half(argument as u16))?,
-            (_, 26) if self.flavour == Flavour::Plain => self.float(f64::from(f32::from_bits(argument as u32)))?,
+            (_, 26) if self.flavour == Flavour::Plain => {
+                self.float(f64::from(f32::from_bits(argument as u32)))?
+            }
             (_, 27) => self.float(f64::from_bits(argument))?,
-            _ => return Err(self.err("a value that is neither false, true, null nor a 64-bit float")),
+            _ => {
+                return Err(self.err("a value that is neither false, true, null nor a 64-bit float"));
+            }
         };
         Ok(Item::Value(value))
     }
 
     /// Checks a declared number of items, each of at least `bytes`, against the rest of the input.
     fn held(&self, items: u64, bytes: u64) -> Result<u64, DagError> {
-        let needed = items.checked_mul(bytes).filter(|needed| *needed <= self.rest.len() as u64);
+        let needed = items
+            .checked_mul(bytes)
+            .filter(|needed| *needed <= self.rest.len() as u64);
         needed.map(|_| items).ok_or_else(|| self.err("truncated"))
     }
 
     fn float(&self, number: f64) -> Result<Ipld, DagError> {
-        if number.is_finite() { Ok(Ipld::Float(number)) } else { Err(self.err("a number that is not finite")) }
+        if number.is_finite() {
+            Ok(Ipld::Float(number))
+        } else {
+            Err(self.err("a number that is not finite"))
+        }
     }
 
     fn link(&mut self) -> Result<Ipld, DagError> {
         let (major, _, len) = self.head()?;
         match (major, self.take(len)?) {
-            (2, [0, cid @ ..]) => Ok(Ipld::Link(Box::new(crate::dag::exact_cid(self.flavour.name(), cid)?))),
+            (2, [0, cid @ ..]) => Ok(Ipld::Link(Box::new(crate::dag::exact_cid(
+                self.flavour.name(),
+                cid,
+            )?))),
             _ => Err(self.err("a link that is not a CID")),
         }
     }

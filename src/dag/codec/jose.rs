@@ -19,17 +19,30 @@ struct Schema {
     list: Option<(&'static str, &'static Schema)>,
 }
 
-const JWS: Schema =
-    Schema { required: Some("payload"), binary: &["payload"], header: None, list: Some(("signatures", &SIGNATURE)) };
-const SIGNATURE: Schema =
-    Schema { required: Some("signature"), binary: &["protected", "signature"], header: Some("header"), list: None };
+const JWS: Schema = Schema {
+    required: Some("payload"),
+    binary: &["payload"],
+    header: None,
+    list: Some(("signatures", &SIGNATURE)),
+};
+const SIGNATURE: Schema = Schema {
+    required: Some("signature"),
+    binary: &["protected", "signature"],
+    header: Some("header"),
+    list: None,
+};
 const JWE: Schema = Schema {
     required: Some("ciphertext"),
     binary: &["aad", "ciphertext", "iv", "protected", "tag"],
     header: Some("unprotected"),
     list: Some(("recipients", &RECIPIENT)),
 };
-const RECIPIENT: Schema = Schema { required: None, binary: &["encrypted_key"], header: Some("header"), list: None };
+const RECIPIENT: Schema = Schema {
+    required: None,
+    binary: &["encrypted_key"],
+    header: Some("header"),
+    list: None,
+};
 
 fn malformed(reason: impl Into<String>) -> DagError {
     DagError::malformed("dag-jose", reason.into())
@@ -52,31 +65,51 @@ fn entries_of(value: &Ipld) -> Result<&Entries, DagError> {
 
 impl Schema {
     fn of(value: &Ipld) -> &'static Schema {
-        if value.step("ciphertext").is_some() { &JWE } else { &JWS }
+        if value.step("ciphertext").is_some() {
+            &JWE
+        } else {
+            &JWS
+        }
     }
 
     /// Checks an object, and writes its binary fields by `write`.
     fn convert(&self, entries: &Entries, write: fn(Vec<u8>) -> Ipld) -> Result<Entries, DagError> {
-        if let Some(required) = self.required.filter(|required| entries.iter().all(|(key, _)| key != required)) {
+        if let Some(required) = self
+            .required
+            .filter(|required| entries.iter().all(|(key, _)| key != required))
+        {
             return Err(malformed(format!("the field {required:?} is missing")));
         }
         let field = |key: &str, value: &Ipld| match (self.list, value) {
             _ if self.header == Some(key) => Ok(value.clone()),
-            _ if self.binary.contains(&key) => {
-                bytes_of(value).map(write).ok_or_else(|| malformed(format!("{key:?} is neither bytes nor base64url")))
-            }
+            _ if self.binary.contains(&key) => bytes_of(value)
+                .map(write)
+                .ok_or_else(|| malformed(format!("{key:?} is neither bytes nor base64url"))),
             (Some((name, schema)), Ipld::List(items)) if name == key => {
                 let item = |item| schema.convert(entries_of(item)?, write).map(Ipld::Map);
-                items.iter().map(item).collect::<Result<_, _>>().map(Ipld::List)
+                items
+                    .iter()
+                    .map(item)
+                    .collect::<Result<_, _>>()
+                    .map(Ipld::List)
             }
-            _ => Err(malformed(format!("a {} under \"{key:.40}\" has no place here", value.kind()))),
+            _ => Err(malformed(format!(
+                "a {} under \"{key:.40}\" has no place here",
+                value.kind()
+            ))),
         };
-        entries.iter().map(|(key, value)| Ok((key.clone(), field(key, value)?))).collect()
+        entries
+            .iter()
+            .map(|(key, value)| Ok((key.clone(), field(key, value)?)))
+            .collect()
     }
 
     /// JOSE's flattened form has the fields of its only signature or recipient at the top.
     fn unflatten(&self, entries: &mut Entries) {
-        let Some((name, item)) = self.list.filter(|(name, _)| entries.iter().all(|(key, _)| key != name)) else {
+        let Some((name, item)) = self
+            .list
+            .filter(|(name, _)| entries.iter().all(|(key, _)| key != name))
+        else {
             return;
         };
         let belongs = |key: &str| item.header == Some(key) || item.binary.contains(&key);
@@ -89,18 +122,26 @@ impl Schema {
 
 fn payload_link(value: &Ipld) -> Option<Ipld> {
     let payload = bytes_of(value.step("payload")?)?;
-    let cid = Cid::try_from(&payload[..]).ok().filter(|cid| cid.encoded_len() == payload.len())?;
+    let cid = Cid::try_from(&payload[..])
+        .ok()
+        .filter(|cid| cid.encoded_len() == payload.len())?;
     Some(Ipld::Link(Box::new(cid)))
 }
 
 pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
-    if value.step("link").is_some_and(|link| Some(link) != payload_link(value).as_ref()) {
+    if value
+        .step("link")
+        .is_some_and(|link| Some(link) != payload_link(value).as_ref())
+    {
         return Err(malformed("\"link\" is not the CID in \"payload\""));
     }
     let (schema, mut entries) = (Schema::of(value), entries_of(value)?.clone());
     entries.retain(|(key, _)| key != "link");
     schema.unflatten(&mut entries);
-    cbor::encode(&Ipld::Map(schema.convert(&entries, Ipld::Bytes)?), cbor::Flavour::Dag)
+    cbor::encode(
+        &Ipld::Map(schema.convert(&entries, Ipld::Bytes)?),
+        cbor::Flavour::Dag,
+    )
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Ipld, DagError> {
@@ -128,7 +169,11 @@ mod tests {
                 r#"{"link":{"/":"bafkqaaa"},"payload":"AVUAAA","signatures":[{"protected":"e30","signature":"AQI"}]}"#,
                 1,
             ),
-            (r#"{"payload":"e30","signature":"AQI"}"#, r#"{"payload":"e30","signatures":[{"signature":"AQI"}]}"#, 0),
+            (
+                r#"{"payload":"e30","signature":"AQI"}"#,
+                r#"{"payload":"e30","signatures":[{"signature":"AQI"}]}"#,
+                0,
+            ),
             (
                 r#"{"ciphertext":"AQI","header":{"a":1},"protected":"e30"}"#,
                 r#"{"ciphertext":"AQI","protected":"e30","recipients":[{"header":{"a":1}}]}"#,
@@ -137,10 +182,19 @@ mod tests {
         ] {
             let bytes = block(flattened).unwrap();
             assert_eq!(bytes, block(general).unwrap());
-            assert_eq!(codec::encode(Codec::DagJson, &decode(&bytes).unwrap()).unwrap(), general.as_bytes());
-            assert_eq!(decode(&bytes).unwrap().step("link").iter().count(), link_count);
+            assert_eq!(
+                codec::encode(Codec::DagJson, &decode(&bytes).unwrap()).unwrap(),
+                general.as_bytes()
+            );
+            assert_eq!(
+                decode(&bytes).unwrap().step("link").iter().count(),
+                link_count
+            );
             let cid = Cid::new_v1(0x85, Default::default());
-            assert!(crate::dag::links(&cid, &bytes).unwrap().is_empty(), "a released pin of it has no other block");
+            assert!(
+                crate::dag::links(&cid, &bytes).unwrap().is_empty(),
+                "a released pin of it has no other block"
+            );
         }
     }
 

@@ -28,7 +28,10 @@ impl Flavour {
 }
 
 pub(super) fn encode(value: &Ipld, flavour: Flavour) -> Result<Vec<u8>, DagError> {
-    let mut writer = Writer { out: Vec::new(), flavour };
+    let mut writer = Writer {
+        out: Vec::new(),
+        flavour,
+    };
     writer.put(value, 0)?;
     if flavour == Flavour::Plain && matches!(value, Ipld::List(_) | Ipld::Map(_)) {
         writer.out.push(b'\n');
@@ -50,24 +53,32 @@ impl Writer {
         }
         if self.out.len() > MAX_OUTPUT_BYTES {
             let (count, limit) = (self.out.len() as u64, MAX_OUTPUT_BYTES as u64);
-            return Err(DagError::TooLarge { what: "bytes of a value as JSON", count, limit });
+            return Err(DagError::TooLarge {
+                what: "bytes of a value as JSON",
+                count,
+                limit,
+            });
         }
         match value {
             Ipld::Null => self.out.extend_from_slice(b"null"),
             Ipld::Bool(false) => self.out.extend_from_slice(b"false"),
             Ipld::Bool(true) => self.out.extend_from_slice(b"true"),
-            Ipld::Int(n @ MIN_INT..=MAX_INT) => self.out.extend_from_slice(n.to_string().as_bytes()),
+            Ipld::Int(n @ MIN_INT..=MAX_INT) => {
+                self.out.extend_from_slice(n.to_string().as_bytes())
+            }
             Ipld::Int(_) => return err("a number of more than 64 bits"),
             Ipld::Float(n) if n.is_finite() => self.out.extend_from_slice(float(*n).as_bytes()),
             Ipld::Float(_) => return err("a number that is not finite"),
             Ipld::String(text) => self.text(text),
             Ipld::Bytes(bytes) if self.flavour == Flavour::Dag => {
                 self.out.extend_from_slice(b"{\"/\":{\"bytes\":\"");
-                self.out.extend_from_slice(BASE64_NOPAD.encode(bytes).as_bytes());
+                self.out
+                    .extend_from_slice(BASE64_NOPAD.encode(bytes).as_bytes());
                 self.out.extend_from_slice(b"\"}}");
             }
             Ipld::Link(cid) if self.flavour == Flavour::Dag => {
-                self.out.extend_from_slice(format!("{{\"/\":\"{cid}\"}}").as_bytes());
+                self.out
+                    .extend_from_slice(format!("{{\"/\":\"{cid}\"}}").as_bytes());
             }
             Ipld::Bytes(_) => return err("bytes cannot be written; use dag-json"),
             Ipld::Link(_) => return err("links cannot be written; use dag-json"),
@@ -82,7 +93,9 @@ impl Writer {
             }
             Ipld::Map(entries) => {
                 if self.flavour == Flavour::Dag && is_link_or_bytes(entries) {
-                    return err("a map that would be read as a link or as bytes; plain JSON can hold it");
+                    return err(
+                        "a map that would be read as a link or as bytes; plain JSON can hold it",
+                    );
                 }
                 let mut order: Vec<&(String, Ipld)> = entries.iter().collect();
                 if self.flavour == Flavour::Dag {
@@ -92,7 +105,11 @@ impl Writer {
                 for (i, (key, item)) in order.into_iter().enumerate() {
                     self.before(i, depth);
                     self.text(key);
-                    self.out.extend_from_slice(if self.flavour == Flavour::Dag { b":" } else { b": " });
+                    self.out.extend_from_slice(if self.flavour == Flavour::Dag {
+                        b":"
+                    } else {
+                        b": "
+                    });
                     self.put(item, depth + 1)?;
                 }
                 self.after(entries.len(), depth);
@@ -132,9 +149,12 @@ impl Writer {
                 '\t' => self.out.extend_from_slice(b"\\t"),
                 // U+2028 and U+2029 are line breaks in JavaScript, not in JSON.
                 '\0'..'\x20' | '\u{2028}' | '\u{2029}' => {
-                    self.out.extend_from_slice(format!("\\u{:04x}", c as u32).as_bytes());
+                    self.out
+                        .extend_from_slice(format!("\\u{:04x}", c as u32).as_bytes());
                 }
-                c => self.out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
+                c => self
+                    .out
+                    .extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
             }
         }
         self.out.push(b'"');
@@ -145,7 +165,11 @@ impl Writer {
 fn float(n: f64) -> String {
     if n != 0.0 && !(1e-6..1e21).contains(&n.abs()) {
         let text = format!("{n:e}");
-        return if text.contains("e-") { text } else { text.replace('e', "e+") };
+        return if text.contains("e-") {
+            text
+        } else {
+            text.replace('e', "e+")
+        };
     }
     n.to_string()
 }
@@ -168,8 +192,13 @@ enum Container {
 }
 
 pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| DagError::malformed(flavour.name(), "it is not UTF-8"))?;
-    let mut reader = Reader { text, at: 0, flavour };
+    let text = std::str::from_utf8(bytes)
+        .map_err(|_| DagError::malformed(flavour.name(), "it is not UTF-8"))?;
+    let mut reader = Reader {
+        text,
+        at: 0,
+        flavour,
+    };
     let mut open: Vec<Container> = Vec::new();
     loop {
         let mut value = match reader.start()? {
@@ -229,11 +258,18 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn err(&self, reason: impl std::fmt::Display) -> DagError {
-        DagError::malformed(self.flavour.name(), format!("at byte {}: {reason}", self.at))
+        DagError::malformed(
+            self.flavour.name(),
+            format!("at byte {}: {reason}", self.at),
+        )
     }
 
     fn deeper(&self, open: &[Container]) -> Result<(), DagError> {
-        if open.len() >= MAX_DEPTH { Err(self.err("nested too deeply")) } else { Ok(()) }
+        if open.len() >= MAX_DEPTH {
+            Err(self.err("nested too deeply"))
+        } else {
+            Ok(())
+        }
     }
 
     fn peek(&self) -> Option<u8> {
@@ -263,12 +299,20 @@ impl Reader<'_> {
     }
 
     fn need(&mut self, byte: u8) -> Result<(), DagError> {
-        if self.eat(byte) { Ok(()) } else { Err(self.err(format!("',' or '{}' is missing", byte as char))) }
+        if self.eat(byte) {
+            Ok(())
+        } else {
+            Err(self.err(format!("',' or '{}' is missing", byte as char)))
+        }
     }
 
     fn end(&mut self) -> Result<(), DagError> {
         self.space();
-        if self.peek().is_none() { Ok(()) } else { Err(self.err("trailing characters")) }
+        if self.peek().is_none() {
+            Ok(())
+        } else {
+            Err(self.err("trailing characters"))
+        }
     }
 
     fn key(&mut self) -> Result<String, DagError> {
@@ -281,7 +325,11 @@ impl Reader<'_> {
     }
 
     fn need_colon(&mut self) -> Result<(), DagError> {
-        if self.eat(b':') { Ok(()) } else { Err(self.err("':' is missing")) }
+        if self.eat(b':') {
+            Ok(())
+        } else {
+            Err(self.err("':' is missing"))
+        }
     }
 
     fn scalar(&mut self, first: u8) -> Result<Ipld, DagError> {
@@ -311,7 +359,11 @@ impl Reader<'_> {
             while matches!(reader.peek(), Some(b'0'..=b'9')) {
                 reader.at += 1;
             }
-            if reader.at > from { Ok(()) } else { Err(reader.err("a digit is missing")) }
+            if reader.at > from {
+                Ok(())
+            } else {
+                Err(reader.err("a digit is missing"))
+            }
         };
         let whole = from + usize::from(negative);
         self.at = whole;
@@ -336,17 +388,26 @@ impl Reader<'_> {
         let text = &self.text[from..self.at];
         if fraction {
             let number = text.parse::<f64>().ok().filter(|n| n.is_finite());
-            return number.map(Ipld::Float).ok_or_else(|| self.err("a number that is too large"));
+            return number
+                .map(Ipld::Float)
+                .ok_or_else(|| self.err("a number that is too large"));
         }
-        let number = text.parse::<i128>().ok().filter(|n| (MIN_INT..=MAX_INT).contains(n));
-        number.map(Ipld::Int).ok_or_else(|| self.err("a number of more than 64 bits"))
+        let number = text
+            .parse::<i128>()
+            .ok()
+            .filter(|n| (MIN_INT..=MAX_INT).contains(n));
+        number
+            .map(Ipld::Int)
+            .ok_or_else(|| self.err("a number of more than 64 bits"))
     }
 
     /// Reads a string behind its opening quotation mark.
     fn string(&mut self) -> Result<String, DagError> {
         let mut out = String::new();
         loop {
-            let plain = self.text.as_bytes()[self.at..].iter().position(|b| matches!(b, b'"' | b'\\' | 0..0x20));
+            let plain = self.text.as_bytes()[self.at..]
+                .iter()
+                .position(|b| matches!(b, b'"' | b'\\' | 0..0x20));
             let plain = plain.ok_or_else(|| self.err("an unterminated string"))?;
             out.push_str(&self.text[self.at..self.at + plain]);
             self.at += plain + 1;
@@ -359,7 +420,9 @@ impl Reader<'_> {
     }
 
     fn escaped(&mut self) -> Result<char, DagError> {
-        let kind = self.peek().ok_or_else(|| self.err("an unterminated string"))?;
+        let kind = self
+            .peek()
+            .ok_or_else(|| self.err("an unterminated string"))?;
         self.at += 1;
         Ok(match kind {
             b'"' | b'\\' | b'/' => kind as char,
@@ -379,16 +442,22 @@ impl Reader<'_> {
                     }
                     other => Some(other),
                 };
-                code.and_then(char::from_u32).ok_or_else(|| self.err("a lone surrogate"))?
+                code.and_then(char::from_u32)
+                    .ok_or_else(|| self.err("a lone surrogate"))?
             }
             _ => return Err(self.err("an invalid escape sequence")),
         })
     }
 
     fn hex(&mut self) -> Result<u32, DagError> {
-        let digits = self.text.as_bytes().get(self.at..self.at + 4).filter(|d| d.iter().all(u8::is_ascii_hexdigit));
-        let text =
-            digits.and_then(|d| std::str::from_utf8(d).ok()).ok_or_else(|| self.err("four digits are missing"))?;
+        let digits = self
+            .text
+            .as_bytes()
+            .get(self.at..self.at + 4)
+            .filter(|d| d.iter().all(u8::is_ascii_hexdigit));
+        let text = digits
+            .and_then(|d| std::str::from_utf8(d).ok())
+            .ok_or_else(|| self.err("four digits are missing"))?;
         self.at += 4;
         u32::from_str_radix(text, 16).map_err(|e| self.err(e))
     }

@@ -57,7 +57,10 @@ impl Ipld {
     /// Resolves a path segment: a key of a map or an index of a list.
     pub fn step(&self, segment: &str) -> Option<&Ipld> {
         match self {
-            Ipld::Map(entries) => entries.iter().find(|(key, _)| key == segment).map(|(_, value)| value),
+            Ipld::Map(entries) => entries
+                .iter()
+                .find(|(key, _)| key == segment)
+                .map(|(_, value)| value),
             Ipld::List(items) => items.get(segment.parse::<usize>().ok()?),
             _ => None,
         }
@@ -87,7 +90,10 @@ pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
     match codec {
         Codec::Raw => match value {
             Ipld::Bytes(bytes) => Ok(bytes.clone()),
-            other => Err(DagError::malformed("raw", format!("a {} is not bytes", other.kind()))),
+            other => Err(DagError::malformed(
+                "raw",
+                format!("a {} is not bytes", other.kind()),
+            )),
         },
         Codec::DagPb => pbnode::encode(value),
         Codec::DagCbor => cbor::encode(value, cbor::Flavour::Dag),
@@ -103,7 +109,11 @@ pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
 pub fn decode(codec: Codec, bytes: &[u8]) -> Result<Ipld, DagError> {
     if bytes.len() > MAX_INPUT_BYTES {
         let (count, limit) = (bytes.len() as u64, MAX_INPUT_BYTES as u64);
-        return Err(DagError::TooLarge { what: "bytes of a value", count, limit });
+        return Err(DagError::TooLarge {
+            what: "bytes of a value",
+            count,
+            limit,
+        });
     }
     match codec {
         Codec::Raw => Ok(Ipld::Bytes(bytes.to_vec())),
@@ -134,12 +144,16 @@ pub(super) fn collect(value: &Ipld, out: &mut Vec<Cid>) {
 }
 
 fn unknown(code: u64) -> DagError {
-    DagError::UnknownCodec { code, name: names::codec(code) }
+    DagError::UnknownCodec {
+        code,
+        name: names::codec(code),
+    }
 }
 
 /// Checks that no key is repeated.
 fn distinct(codec: &'static str, entries: &[(String, Ipld)]) -> Result<(), DagError> {
-    let order = |pair: &[(String, Ipld)]| (pair[0].0.len(), &pair[0].0) < (pair[1].0.len(), &pair[1].0);
+    let order =
+        |pair: &[(String, Ipld)]| (pair[0].0.len(), &pair[0].0) < (pair[1].0.len(), &pair[1].0);
     // Fast path: strictly sorted keys are distinct.
     if entries.windows(2).all(order) || entries.windows(2).all(|pair| pair[0].0 < pair[1].0) {
         return Ok(());
@@ -149,7 +163,10 @@ fn distinct(codec: &'static str, entries: &[(String, Ipld)]) -> Result<(), DagEr
         None => Ok(()),
         Some((key, _)) => {
             let shown: String = key.chars().take(40).collect();
-            Err(DagError::malformed(codec, format!("the key {shown:?} occurs twice in a map")))
+            Err(DagError::malformed(
+                codec,
+                format!("the key {shown:?} occurs twice in a map"),
+            ))
         }
     }
 }

@@ -72,13 +72,18 @@ const HASHES: &[(u64, &str)] = &[
 
 /// A codec's name.
 pub fn codec(code: u64) -> Option<&'static str> {
-    CODECS.iter().find(|(number, _)| *number == code).map(|(_, name)| *name)
+    CODECS
+        .iter()
+        .find(|(number, _)| *number == code)
+        .map(|(_, name)| *name)
 }
 
 /// A codec by its name or, as in Kubo, its number (decimal or `0x…`).
 pub fn codec_named(text: &str) -> Option<Codec> {
     let number = number(text);
-    let found = CODECS.iter().find(|(code, name)| *name == text || Some(*code) == number);
+    let found = CODECS
+        .iter()
+        .find(|(code, name)| *name == text || Some(*code) == number);
     let private = number.filter(|code| (0x30_0000..=0x3f_ffff).contains(code));
     found.map(|(code, _)| *code).or(private).map(Codec::from)
 }
@@ -100,7 +105,10 @@ pub fn hash(code: u64) -> Option<String> {
     match code {
         0xb201..=0xb240 => Some(format!("blake2b-{}", (code - 0xb200) * 8)),
         0xb241..=0xb260 => Some(format!("blake2s-{}", (code - 0xb240) * 8)),
-        _ => HASHES.iter().find(|(number, _)| *number == code).map(|(_, name)| (*name).to_owned()),
+        _ => HASHES
+            .iter()
+            .find(|(number, _)| *number == code)
+            .map(|(_, name)| (*name).to_owned()),
     }
 }
 
@@ -128,11 +136,19 @@ mod tests {
 
     #[test]
     fn codecs_have_names_and_numbers() {
-        for (text, codec) in [("dag-cbor", Codec::DagCbor), ("0x71", Codec::DagCbor), ("113", Codec::DagCbor)] {
+        for (text, codec) in [
+            ("dag-cbor", Codec::DagCbor),
+            ("0x71", Codec::DagCbor),
+            ("113", Codec::DagCbor),
+        ] {
             assert_eq!(codec_named(text), Some(codec));
         }
         assert_eq!(codec_named("0x300001"), Some(Codec::Other(0x30_0001)));
-        assert!(["", "nonsense", "0x4", "99999"].iter().all(|text| codec_named(text).is_none()));
+        assert!(
+            ["", "nonsense", "0x4", "99999"]
+                .iter()
+                .all(|text| codec_named(text).is_none())
+        );
         assert!(CODECS.windows(2).all(|pair| pair[0].0 < pair[1].0));
     }
 }

@@ -13,8 +13,16 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Ipld, DagError> {
     let data = pb::walk(bytes, |link| {
         let mut fields = vec![("Hash".to_owned(), Ipld::Link(Box::new(link.cid)))];
         // Names are bytes in DAG-PB; invalid UTF-8 is replaced.
-        fields.extend(link.name.map(|name| ("Name".into(), Ipld::String(String::from_utf8_lossy(name).into_owned()))));
-        fields.extend(link.tsize.map(|size| ("Tsize".into(), Ipld::Int(i128::from(size)))));
+        fields.extend(link.name.map(|name| {
+            (
+                "Name".into(),
+                Ipld::String(String::from_utf8_lossy(name).into_owned()),
+            )
+        }));
+        fields.extend(
+            link.tsize
+                .map(|size| ("Tsize".into(), Ipld::Int(i128::from(size)))),
+        );
         links.push(Ipld::Map(fields));
     })?;
     let mut fields = vec![("Links".to_owned(), Ipld::List(links))];
@@ -36,7 +44,12 @@ pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
                 links = Some(items.iter().map(link).collect::<Result<Vec<_>, _>>()?);
             }
             ("Data", Ipld::Bytes(bytes)) if data.is_none() => data = Some(bytes),
-            (key, value) => return Err(bad(format!("a node has no field {key:?} that is a {}", value.kind()))),
+            (key, value) => {
+                return Err(bad(format!(
+                    "a node has no field {key:?} that is a {}",
+                    value.kind()
+                )));
+            }
         }
     }
     let mut links = links.ok_or_else(|| bad("a node without Links".into()))?;
@@ -68,16 +81,28 @@ fn link(value: &Ipld) -> Result<Link<'_>, DagError> {
             ("Tsize", Ipld::Int(size)) if tsize.is_none() => {
                 tsize = Some(u64::try_from(*size).map_err(|_| bad(format!("a Tsize of {size}")))?);
             }
-            (key, value) => return Err(bad(format!("a link has no field {key:?} that is a {}", value.kind()))),
+            (key, value) => {
+                return Err(bad(format!(
+                    "a link has no field {key:?} that is a {}",
+                    value.kind()
+                )));
+            }
         }
     }
-    Ok(Link { cid: cid.ok_or_else(|| bad("a link without Hash".into()))?, name, tsize })
+    Ok(Link {
+        cid: cid.ok_or_else(|| bad("a link without Hash".into()))?,
+        name,
+        tsize,
+    })
 }
 
 fn fields(value: &Ipld) -> Result<&[(String, Ipld)], DagError> {
     match value {
         Ipld::Map(entries) => Ok(entries),
-        other => Err(bad(format!("a {} is no node; it has to be {{Data, Links}}", other.kind()))),
+        other => Err(bad(format!(
+            "a {} is no node; it has to be {{Data, Links}}",
+            other.kind()
+        ))),
     }
 }
 

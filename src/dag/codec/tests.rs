@@ -10,36 +10,57 @@ use crate::{
     dag::vectors::published,
 };
 
-const CODECS: [Codec; 6] = [Codec::DagCbor, Codec::DagJson, Codec::DagPb, Codec::Cbor, Codec::Json, Codec::Raw];
+const CODECS: [Codec; 6] = [
+    Codec::DagCbor,
+    Codec::DagJson,
+    Codec::DagPb,
+    Codec::Cbor,
+    Codec::Json,
+    Codec::Raw,
+];
 
 fn cases(name: &str) -> Option<Vec<serde_json::Value>> {
-    let text = fs::read_to_string(published("codec")?.join("negative-fixtures").join(name)).unwrap();
+    let text =
+        fs::read_to_string(published("codec")?.join("negative-fixtures").join(name)).unwrap();
     Some(serde_json::from_str(&text).unwrap())
 }
 
 /// Decodes every published value from each codec and encodes it to each; the CIDs must be the published ones.
 #[test]
 fn published_values_are_the_same_in_every_codec() {
-    let Some(dir) = published("codec") else { return };
+    let Some(dir) = published("codec") else {
+        return;
+    };
     let mut written = 0;
-    for case in
-        fs::read_dir(dir.join("fixtures")).unwrap().map(|case| case.unwrap().path()).filter(|path| path.is_dir())
+    for case in fs::read_dir(dir.join("fixtures"))
+        .unwrap()
+        .map(|case| case.unwrap().path())
+        .filter(|path| path.is_dir())
     {
         let files: Vec<(Codec, Cid, Vec<u8>)> = fs::read_dir(&case)
             .unwrap()
             .map(|file| {
                 let path = file.unwrap().path();
-                let codec = names::codec_named(path.extension().unwrap().to_str().unwrap()).unwrap();
-                let cid = crate::base::cid::parse(path.file_stem().unwrap().to_str().unwrap()).unwrap();
+                let codec =
+                    names::codec_named(path.extension().unwrap().to_str().unwrap()).unwrap();
+                let cid =
+                    crate::base::cid::parse(path.file_stem().unwrap().to_str().unwrap()).unwrap();
                 (codec, cid, fs::read(&path).unwrap())
             })
             .collect();
         for (from, _, bytes) in &files {
-            let value = decode(*from, bytes).unwrap_or_else(|e| panic!("{} as {from:?}: {e}", case.display()));
+            let value = decode(*from, bytes)
+                .unwrap_or_else(|e| panic!("{} as {from:?}: {e}", case.display()));
             for (to, cid, _) in &files {
-                let bytes = encode(*to, &value).unwrap_or_else(|e| panic!("{} to {to:?}: {e}", case.display()));
+                let bytes = encode(*to, &value)
+                    .unwrap_or_else(|e| panic!("{} to {to:?}: {e}", case.display()));
                 let block = Block::new(*to, Hash::Sha2_256, bytes).unwrap();
-                assert_eq!(block.cid(), cid, "{} from {from:?} to {to:?}", case.display());
+                assert_eq!(
+                    block.cid(),
+                    cid,
+                    "{} from {from:?} to {to:?}",
+                    case.display()
+                );
                 written += 1;
             }
         }
@@ -55,18 +76,30 @@ fn published_malformed_values_are_refused() {
         ("dag-pb/decode/edges.json", Codec::DagPb),
     ] {
         for case in cases(file).unwrap_or_default() {
-            let bytes = data_encoding::HEXLOWER.decode(case["hex"].as_str().unwrap().as_bytes()).unwrap();
+            let bytes = data_encoding::HEXLOWER
+                .decode(case["hex"].as_str().unwrap().as_bytes())
+                .unwrap();
             assert!(decode(codec, &bytes).is_err(), "{file}: {}", case["name"]);
         }
     }
-    for file in ["dag-pb/encode/basic-datamodel-kinds.json", "dag-pb/encode/invalid-forms.json"] {
+    for file in [
+        "dag-pb/encode/basic-datamodel-kinds.json",
+        "dag-pb/encode/invalid-forms.json",
+    ] {
         for case in cases(file).unwrap_or_default() {
             // Links out of order are accepted and sorted when encoding, as in Kubo.
-            if case["name"].as_str().is_some_and(|name| name.starts_with("bad sort")) {
+            if case["name"]
+                .as_str()
+                .is_some_and(|name| name.starts_with("bad sort"))
+            {
                 continue;
             }
             let value = decode(Codec::DagJson, case["dag-json"].to_string().as_bytes()).unwrap();
-            assert!(encode(Codec::DagPb, &value).is_err(), "{file}: {}", case["name"]);
+            assert!(
+                encode(Codec::DagPb, &value).is_err(),
+                "{file}: {}",
+                case["name"]
+            );
         }
     }
 }
@@ -74,9 +107,18 @@ fn published_malformed_values_are_refused() {
 #[test]
 fn links_are_written_in_the_order_of_their_names() {
     let link = |name: &str, seed| {
-        Ipld::Map(vec![("Name".into(), Ipld::String(name.into())), ("Hash".into(), Ipld::Link(cid_of(seed, false)))])
+        Ipld::Map(vec![
+            ("Name".into(), Ipld::String(name.into())),
+            ("Hash".into(), Ipld::Link(cid_of(seed, false))),
+        ])
     };
-    let node = |links| encode(Codec::DagPb, &Ipld::Map(vec![("Links".into(), Ipld::List(links))])).unwrap();
+    let node = |links| {
+        encode(
+            Codec::DagPb,
+            &Ipld::Map(vec![("Links".into(), Ipld::List(links))]),
+        )
+        .unwrap()
+    };
     assert_eq!(
         node(vec![link("aa", 1), link("a", 2), link("a", 3)]),
         node(vec![link("a", 2), link("a", 3), link("aa", 1)])
@@ -120,14 +162,25 @@ fn invalid_dag_cbor_is_refused() {
         ("bb 8000000000000000", "a map longer than the input"),
         ("7b ffffffffffffffff", "text longer than the input"),
     ] {
-        let bytes = data_encoding::HEXLOWER.decode(hex.replace(' ', "").as_bytes()).unwrap();
+        let bytes = data_encoding::HEXLOWER
+            .decode(hex.replace(' ', "").as_bytes())
+            .unwrap();
         assert!(decode(Codec::DagCbor, &bytes).is_err(), "{why}");
     }
     // As in Kubo: keys are accepted in any order and sorted by length and bytes when encoding.
     let value = decode(Codec::DagCbor, b"\xa2\x62bb\x01\x61a\x02").unwrap();
-    assert_eq!(encode(Codec::DagCbor, &value).unwrap(), b"\xa2\x61a\x02\x62bb\x01");
-    assert_eq!(decode(Codec::Cbor, b"\xf9\x3e\x00").unwrap(), Ipld::Float(1.5));
-    assert_eq!(decode(Codec::Cbor, b"\xf9\x80\x01").unwrap(), Ipld::Float(-(2f64.powi(-24))));
+    assert_eq!(
+        encode(Codec::DagCbor, &value).unwrap(),
+        b"\xa2\x61a\x02\x62bb\x01"
+    );
+    assert_eq!(
+        decode(Codec::Cbor, b"\xf9\x3e\x00").unwrap(),
+        Ipld::Float(1.5)
+    );
+    assert_eq!(
+        decode(Codec::Cbor, b"\xf9\x80\x01").unwrap(),
+        Ipld::Float(-(2f64.powi(-24)))
+    );
 }
 
 #[test]
@@ -173,9 +226,15 @@ fn invalid_json_is_refused() {
     let map = decode(Codec::DagJson, b"{\"/\":\"nonsense\",\"x\":1}").unwrap();
     assert_eq!(map.step("/"), Some(&Ipld::String("nonsense".into())));
     let looks = Ipld::Map(vec![("/".into(), Ipld::String("x".into()))]);
-    assert!(encode(Codec::DagJson, &looks).is_err(), "it would be read as a link");
+    assert!(
+        encode(Codec::DagJson, &looks).is_err(),
+        "it would be read as a link"
+    );
     assert!(encode(Codec::Json, &looks).is_ok());
-    assert_eq!(decode(Codec::DagJson, b"\"\\ud83d\\ude00\\u0041\\/\"").unwrap(), Ipld::String("😀A/".into()));
+    assert_eq!(
+        decode(Codec::DagJson, b"\"\\ud83d\\ude00\\u0041\\/\"").unwrap(),
+        Ipld::String("😀A/".into())
+    );
 }
 
 /// The expected texts are the output of `ipfs dag get` and `ipfs dag put --store-codec json`.
@@ -188,8 +247,14 @@ fn json_is_written_as_kubo_writes_it() {
         "{\"a\":\"\\u2028\\u0008\\n<\",\"f\":[1e+21,1.5e-7,0.1,100000000000000000000],\"m\":[],\"z\":[1,{}]}"
     );
     assert_eq!(
-        String::from_utf8(encode(Codec::Json, &decode(Codec::Json, b"{\"z\":[1,{}],\"a\":null}").unwrap()).unwrap())
-            .unwrap(),
+        String::from_utf8(
+            encode(
+                Codec::Json,
+                &decode(Codec::Json, b"{\"z\":[1,{}],\"a\":null}").unwrap()
+            )
+            .unwrap()
+        )
+        .unwrap(),
         "{\n\t\"z\": [\n\t\t1,\n\t\t{}\n\t],\n\t\"a\": null\n}\n"
     );
     assert_eq!(encode(Codec::Json, &Ipld::Int(5)).unwrap(), b"5");
@@ -197,21 +262,41 @@ fn json_is_written_as_kubo_writes_it() {
 
 #[test]
 fn bombs_are_refused() {
-    let deep = |open: &[u8], close: &[u8], levels: usize| [open.repeat(levels), close.repeat(levels)].concat();
-    for (codec, open, close) in
-        [(Codec::DagCbor, &b"\x81"[..], &b""[..]), (Codec::DagJson, b"[", b"]"), (Codec::DagJson, b"{\"a\":", b"}")]
-    {
+    let deep = |open: &[u8], close: &[u8], levels: usize| {
+        [open.repeat(levels), close.repeat(levels)].concat()
+    };
+    for (codec, open, close) in [
+        (Codec::DagCbor, &b"\x81"[..], &b""[..]),
+        (Codec::DagJson, b"[", b"]"),
+        (Codec::DagJson, b"{\"a\":", b"}"),
+    ] {
         assert!(decode(codec, &deep(open, close, 5000)).is_err());
-        let edge = [open.repeat(MAX_DEPTH), b"0".repeat(usize::from(codec == Codec::DagJson)), close.repeat(MAX_DEPTH)]
-            .concat();
-        let edge = if codec == Codec::DagCbor { [edge, vec![0]].concat() } else { edge };
+        let edge = [
+            open.repeat(MAX_DEPTH),
+            b"0".repeat(usize::from(codec == Codec::DagJson)),
+            close.repeat(MAX_DEPTH),
+        ]
+        .concat();
+        let edge = if codec == Codec::DagCbor {
+            [edge, vec![0]].concat()
+        } else {
+            edge
+        };
         let value = decode(codec, &edge).unwrap();
         assert_eq!(encode(codec, &value).unwrap(), edge);
     }
-    assert!(matches!(decode(Codec::Raw, &vec![0; MAX_INPUT_BYTES + 1]), Err(DagError::TooLarge { .. })));
+    assert!(matches!(
+        decode(Codec::Raw, &vec![0; MAX_INPUT_BYTES + 1]),
+        Err(DagError::TooLarge { .. })
+    ));
     // Each item is indented by its depth.
-    let indented = (0..1000).fold(Ipld::List(vec![Ipld::Null; 100_000]), |inner, _| Ipld::List(vec![inner]));
-    assert!(matches!(encode(Codec::Json, &indented).map(|text| text.len()), Err(DagError::TooLarge { .. })));
+    let indented = (0..1000).fold(Ipld::List(vec![Ipld::Null; 100_000]), |inner, _| {
+        Ipld::List(vec![inner])
+    });
+    assert!(matches!(
+        encode(Codec::Json, &indented).map(|text| text.len()),
+        Err(DagError::TooLarge { .. })
+    ));
 }
 
 fn cid_of(seed: u8, long: bool) -> Box<Cid> {
@@ -227,16 +312,19 @@ fn values(dag: bool) -> impl Strategy<Value = Ipld> {
         (MIN_INT..=MAX_INT).prop_map(Ipld::Int),
         any::<i16>().prop_map(|n| Ipld::Int(i128::from(n))),
         any::<f64>()
-            .prop_filter("finite, with a fraction", |n| n.is_finite() && n.fract() != 0.0)
+            .prop_filter("finite, with a fraction", |n| n.is_finite()
+                && n.fract() != 0.0)
             .prop_map(Ipld::Float),
         ".{0,12}".prop_map(Ipld::String),
-        (any::<Vec<u8>>(), any::<u8>(), any::<bool>(), any::<bool>()).prop_map(move |(bytes, seed, long, link)| {
-            match (dag, link) {
-                (false, _) => Ipld::Null,
-                (_, true) => Ipld::Link(cid_of(seed, long)),
-                _ => Ipld::Bytes(bytes),
+        (any::<Vec<u8>>(), any::<u8>(), any::<bool>(), any::<bool>()).prop_map(
+            move |(bytes, seed, long, link)| {
+                match (dag, link) {
+                    (false, _) => Ipld::Null,
+                    (_, true) => Ipld::Link(cid_of(seed, long)),
+                    _ => Ipld::Bytes(bytes),
+                }
             }
-        }),
+        ),
     ];
     leaf.prop_recursive(5, 60, 8, |inner| {
         let entries = proptest::collection::btree_map("[a-z/ä]{0,6}", inner.clone(), 0..8);
@@ -253,7 +341,12 @@ fn sorted(value: Ipld) -> Ipld {
         Ipld::List(items) => Ipld::List(items.into_iter().map(sorted).collect()),
         Ipld::Map(mut entries) => {
             entries.sort_by(|a, b| a.0.cmp(&b.0));
-            Ipld::Map(entries.into_iter().map(|(key, item)| (key, sorted(item))).collect())
+            Ipld::Map(
+                entries
+                    .into_iter()
+                    .map(|(key, item)| (key, sorted(item)))
+                    .collect(),
+            )
         }
         other => other,
     }

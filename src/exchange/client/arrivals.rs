@@ -27,7 +27,10 @@ struct Arrival {
 impl Arrival {
     /// Bytes per second, once some were received.
     fn pace(&self) -> Option<f64> {
-        let taken = self.heard.saturating_duration_since(self.began).as_secs_f64();
+        let taken = self
+            .heard
+            .saturating_duration_since(self.began)
+            .as_secs_f64();
         (self.received > 0 && taken > 0.0).then(|| self.received as f64 / taken)
     }
 
@@ -37,12 +40,17 @@ impl Arrival {
             // Received completely; storing it is not the peer's delay.
             return Some(self.heard + LONGEST);
         }
-        let Some(pace) = self.pace() else { return Some(self.heard + PAUSE.0) };
+        let Some(pace) = self.pace() else {
+            return Some(self.heard + PAUSE.0);
+        };
         let judged = self.heard.saturating_duration_since(self.began) >= JUDGED_AFTER;
         if judged && self.length as f64 / pace > LONGEST.as_secs_f64() {
             return None;
         }
-        Some(self.heard + Duration::from_secs_f64(PIECE_BYTES / pace.max(1.0)).clamp(PAUSE.0, PAUSE.1))
+        Some(
+            self.heard
+                + Duration::from_secs_f64(PIECE_BYTES / pace.max(1.0)).clamp(PAUSE.0, PAUSE.1),
+        )
     }
 }
 
@@ -57,7 +65,13 @@ impl Arrivals {
     /// Adds a message of `length` bytes; returns its id.
     pub(super) fn begin(&mut self, length: usize, now: Instant) -> u64 {
         self.next += 1;
-        self.list.push(Arrival { id: self.next, length, received: 0, began: now, heard: now });
+        self.list.push(Arrival {
+            id: self.next,
+            length,
+            received: 0,
+            began: now,
+            heard: now,
+        });
         self.next
     }
 
@@ -93,7 +107,11 @@ impl Arrivals {
 
     /// Total bytes per second, once some were received.
     pub(super) fn pace(&self) -> Option<f64> {
-        let paces = self.list.iter().filter(|a| a.received < a.length).filter_map(Arrival::pace);
+        let paces = self
+            .list
+            .iter()
+            .filter(|a| a.received < a.length)
+            .filter_map(Arrival::pace);
         paces.reduce(|sum, pace| sum + pace)
     }
 
@@ -106,7 +124,9 @@ impl Arrivals {
 impl BitswapClient {
     /// A peer starts to send a message that may contain blocks; returns its id.
     pub fn message_started(&mut self, id: &PeerId, length: usize, now: Instant) -> u64 {
-        self.peers.get_mut(id).map_or(0, |peer| peer.arrivals.begin(length, now))
+        self.peers
+            .get_mut(id)
+            .map_or(0, |peer| peer.arrivals.begin(length, now))
     }
 
     /// Reports the received bytes of a message.
@@ -138,9 +158,16 @@ mod tests {
         assert_eq!(arrivals.silent_from(), Some(at(1)));
         arrivals.heard(id, 200_000, at(10));
         assert_eq!(arrivals.pace(), Some(20_000.0));
-        assert!(arrivals.silent_from() > Some(at(16)), "64 KiB take three seconds");
+        assert!(
+            arrivals.silent_from() > Some(at(16)),
+            "64 KiB take three seconds"
+        );
         arrivals.heard(id, 200_100, at(20));
-        assert_eq!(arrivals.silent_from(), None, "the rest would take over a minute");
+        assert_eq!(
+            arrivals.silent_from(),
+            None,
+            "the rest would take over a minute"
+        );
         arrivals.heard(id, 1 << 20, at(21));
         assert_eq!(arrivals.silent_from(), Some(at(21) + LONGEST));
         arrivals.end(id);

@@ -15,7 +15,11 @@ const MAX_GUESSED: usize = 64;
 impl PeerState {
     /// The bytes that a request counts for, if its session expects blocks of `known` bytes or has had none.
     pub(super) fn request_bytes(&self, known: Option<usize>) -> usize {
-        let guess = if self.requests.len() < MAX_GUESSED { self.first_block_bytes } else { CHUNK_BYTES };
+        let guess = if self.requests.len() < MAX_GUESSED {
+            self.first_block_bytes
+        } else {
+            CHUNK_BYTES
+        };
         known.unwrap_or(guess + FRAMING_BYTES)
     }
 

@@ -67,13 +67,24 @@ impl BitswapClient {
                 continue;
             }
             let stuck = session.stuck.iter().find(|cid| session.wants.contains(cid));
-            let Some((&missing, want)) = stuck.and_then(|cid| self.wants.get_key_value(cid)) else { continue };
+            let Some((&missing, want)) = stuck.and_then(|cid| self.wants.get_key_value(cid)) else {
+                continue;
+            };
             let (http, waited) = (&mut session.http, now.saturating_duration_since(want.since));
             let all_refused = want.sent_to.iter().all(|peer| want.refused.contains(peer));
-            let may_look_up = routers && !http.is_looking_up && http.next_lookup.is_none_or(|at| at <= now);
+            let may_look_up =
+                routers && !http.is_looking_up && http.next_lookup.is_none_or(|at| at <= now);
             if may_look_up && (all_refused || waited >= ROUTERS_AFTER) {
                 // Many providers announce roots only.
-                due.push((id, Fallback::Routers, if http.lookups.is_multiple_of(2) { session.root } else { missing }));
+                due.push((
+                    id,
+                    Fallback::Routers,
+                    if http.lookups.is_multiple_of(2) {
+                        session.root
+                    } else {
+                        missing
+                    },
+                ));
                 (http.is_looking_up, http.lookups) = (true, http.lookups + 1);
             }
             let is_exhausted = all_refused && !session.searching && !http.is_looking_up;
@@ -86,14 +97,20 @@ impl BitswapClient {
 
     /// Counts a provider that a router has named for the session.
     pub(crate) fn router_named(&mut self, id: SessionId, peer: PeerId) {
-        if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.http.named.len() < MAX_REPORTED) {
+        if let Some(session) = self
+            .sessions
+            .get_mut(&id)
+            .filter(|session| session.http.named.len() < MAX_REPORTED)
+        {
             session.http.named.insert(peer);
         }
     }
 
     /// Whether the source has answered a request for a block since then.
     pub(crate) fn has_answered_since(&self, source: &PeerId, since: Instant) -> bool {
-        self.peers.get(source).is_some_and(|peer| peer.last_progress > Some(since))
+        self.peers
+            .get(source)
+            .is_some_and(|peer| peer.last_progress > Some(since))
     }
 
     /// The session's lookup at the routers has ended.
@@ -109,15 +126,24 @@ impl BitswapClient {
         if self.is_confined(id) {
             return false;
         }
-        let Some(SessionState { http, stuck, .. }) = self.sessions.get_mut(&id) else { return false };
+        let Some(SessionState { http, stuck, .. }) = self.sessions.get_mut(&id) else {
+            return false;
+        };
         if !is_gateway && http.providers.len() >= MAX_PROVIDERS {
             // Those that have failed or lack the block give way, since records outlive their providers.
-            let refused = stuck.first().and_then(|cid| self.wants.get(cid)).map_or(&[][..], |want| &want.refused);
-            http.providers
-                .retain(|id| !refused.contains(id) && self.peers.get(id).is_some_and(|peer| peer.reachable()));
+            let refused = stuck
+                .first()
+                .and_then(|cid| self.wants.get(cid))
+                .map_or(&[][..], |want| &want.refused);
+            http.providers.retain(|id| {
+                !refused.contains(id) && self.peers.get(id).is_some_and(|peer| peer.reachable())
+            });
         }
-        let (list, limit) =
-            if is_gateway { (&mut http.gateways, usize::MAX) } else { (&mut http.providers, MAX_PROVIDERS) };
+        let (list, limit) = if is_gateway {
+            (&mut http.gateways, usize::MAX)
+        } else {
+            (&mut http.providers, MAX_PROVIDERS)
+        };
         if !list.contains(&source) && list.len() < limit {
             list.push(source);
         }
@@ -126,24 +152,38 @@ impl BitswapClient {
 
     /// The HTTP sources of a session.
     pub(crate) fn sources(&self, id: SessionId) -> Vec<PeerId> {
-        self.sessions.get(&id).map(|session| session.http.sources().collect()).unwrap_or_default()
+        self.sessions
+            .get(&id)
+            .map(|session| session.http.sources().collect())
+            .unwrap_or_default()
     }
 
     /// Whether any session lists the source.
     pub(crate) fn uses_source(&self, source: PeerId) -> bool {
-        self.sessions.values().any(|session| session.http.sources().any(|listed| listed == source))
+        self.sessions
+            .values()
+            .any(|session| session.http.sources().any(|listed| listed == source))
     }
 
     /// Asks the session's sources for the blocks that no peer offers.
     pub(crate) fn probe_stuck(&mut self, id: SessionId) {
-        let stuck = self.sessions.get(&id).map(|session| session.stuck.clone()).unwrap_or_default();
-        stuck.into_iter().for_each(|cid| self.probe_sources(id, cid));
+        let stuck = self
+            .sessions
+            .get(&id)
+            .map(|session| session.stuck.clone())
+            .unwrap_or_default();
+        stuck
+            .into_iter()
+            .for_each(|cid| self.probe_sources(id, cid));
     }
 
     /// Sends a want-have to the session's sources that have no entry for the block.
     pub(super) fn probe_sources(&mut self, id: SessionId, cid: Cid) {
         for source in self.sources(id) {
-            let is_new = self.wants.get(&cid).is_some_and(|want| !want.sent_to.contains(&source));
+            let is_new = self
+                .wants
+                .get(&cid)
+                .is_some_and(|want| !want.sent_to.contains(&source));
             if is_new && self.peers.get(&source).is_some_and(|peer| peer.reachable()) {
                 self.queue_entry(source, cid, WantKind::Have);
             }
@@ -166,9 +206,18 @@ impl BitswapClient {
     /// As [`BitswapClient::presence`]. A source that has the block takes over from stalled peers at once.
     pub(crate) fn source_presence(&mut self, source: PeerId, cid: &Cid, have: bool, now: Instant) {
         self.presence(source, cid, have, now);
-        let asked = self.wants.get(cid).filter(|_| have).map(|want| want.requests.clone()).unwrap_or_default();
+        let asked = self
+            .wants
+            .get(cid)
+            .filter(|_| have)
+            .map(|want| want.requests.clone())
+            .unwrap_or_default();
         for id in asked {
-            if self.peers.get(&id).is_some_and(|peer| peer.lateness >= Lateness::Stalled) {
+            if self
+                .peers
+                .get(&id)
+                .is_some_and(|peer| peer.lateness >= Lateness::Stalled)
+            {
                 self.hedge(&id, usize::MAX, now);
             }
         }
@@ -186,8 +235,13 @@ mod tests {
     #[test]
     fn http_services_learn_only_of_blocks_that_no_peer_offers() {
         let (mut client, start) = (BitswapClient::new(Default::default()), time::now());
-        let (peer, source) = (PeerId::random(), Endpoint::gateway("https://a.example").unwrap().id());
-        [peer, source].into_iter().for_each(|id| client.connected(id, 0.5, true, start));
+        let (peer, source) = (
+            PeerId::random(),
+            Endpoint::gateway("https://a.example").unwrap().id(),
+        );
+        [peer, source]
+            .into_iter()
+            .for_each(|id| client.connected(id, 0.5, true, start));
         let [(_, offered), (session, missing)] = ["offered", "missing"].map(|data| {
             let cid = *Block::new(Codec::Raw, Hash::Sha2_256, data).unwrap().cid();
             let session = client.open(cid);
@@ -196,15 +250,24 @@ mod tests {
         });
         client.presence(peer, &offered, true, start);
         assert_eq!(client.due_fallbacks(true, true, start), []);
-        assert_eq!(client.due_fallbacks(true, true, start + ROUTERS_AFTER), [(session, Fallback::Routers, missing)]);
-        assert_eq!(client.due_fallbacks(true, true, start + GATEWAYS_AFTER), [(session, Fallback::Gateways, missing)]);
+        assert_eq!(
+            client.due_fallbacks(true, true, start + ROUTERS_AFTER),
+            [(session, Fallback::Routers, missing)]
+        );
+        assert_eq!(
+            client.due_fallbacks(true, true, start + GATEWAYS_AFTER),
+            [(session, Fallback::Gateways, missing)]
+        );
         assert_eq!(client.drain(&source, 9), None);
 
         client.add_source(session, source, true);
         client.probe_stuck(session);
         let (entries, _) = client.drain(&source, 9).unwrap();
         assert_eq!(
-            entries.iter().map(|entry| (entry.cid, entry.kind)).collect::<Vec<_>>(),
+            entries
+                .iter()
+                .map(|entry| (entry.cid, entry.kind))
+                .collect::<Vec<_>>(),
             [(missing, WantKind::Have)]
         );
         client.close(session);

@@ -158,13 +158,16 @@ impl BitswapClient {
     pub fn open(&mut self, root: Cid) -> SessionId {
         let id = self.next_session;
         self.next_session += 1;
-        self.sessions.insert(id, SessionState::new(root, &self.limits));
+        self.sessions
+            .insert(id, SessionState::new(root, &self.limits));
         id
     }
 
     /// Ends a session and cancels the wants of no other session.
     pub fn close(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.get(&id) else { return };
+        let Some(session) = self.sessions.get(&id) else {
+            return;
+        };
         let wants: Vec<Cid> = session.wants.iter().copied().collect();
         for cid in wants {
             self.unwant(id, &cid);
@@ -175,7 +178,10 @@ impl BitswapClient {
 
     /// The session's requested peers and found providers so far.
     pub fn report(&self, id: SessionId) -> Report {
-        self.sessions.get(&id).map(SessionState::report).unwrap_or_default()
+        self.sessions
+            .get(&id)
+            .map(SessionState::report)
+            .unwrap_or_default()
     }
 
     /// Whether the session wants any block.
@@ -185,12 +191,16 @@ impl BitswapClient {
 
     /// The expected size of a block of the session, in bytes.
     pub fn block_bytes(&self, id: SessionId) -> usize {
-        self.sessions.get(&id).map_or(first_blocks::CHUNK_BYTES, SessionState::block_bytes)
+        self.sessions
+            .get(&id)
+            .map_or(first_blocks::CHUNK_BYTES, SessionState::block_bytes)
     }
 
     /// Adds a want of a session. False when there are too many.
     pub fn want(&mut self, id: SessionId, cid: Cid, now: Instant) -> bool {
-        let Some(session) = self.sessions.get_mut(&id) else { return false };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return false;
+        };
         if !session.wants.contains(&cid) {
             if !self.wants.contains_key(&cid) && self.wants.len() >= self.limits.wants {
                 return false;
@@ -222,21 +232,30 @@ impl BitswapClient {
     }
 
     fn start_search(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         if session.searches == 0 {
             session.searches = 1;
             session.searching = true;
-            self.actions.push_back(Action::Search { session: id, cid: session.root });
+            self.actions.push_back(Action::Search {
+                session: id,
+                cid: session.root,
+            });
         }
     }
 
     /// Removes a want of a session.
     pub fn unwant(&mut self, id: SessionId, cid: &Cid) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         if !session.wants.remove(cid) {
             return;
         }
-        let Some(want) = self.wants.get_mut(cid) else { return };
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
         want.sessions.retain(|s| *s != id);
         if want.sessions.is_empty()
             && let Some(want) = self.wants.remove(cid)
@@ -247,7 +266,9 @@ impl BitswapClient {
 
     /// The block was stored by another task: cancels all requests for it.
     pub fn came(&mut self, cid: &Cid, now: Instant) {
-        let Some(want) = self.wants.remove(cid) else { return };
+        let Some(want) = self.wants.remove(cid) else {
+            return;
+        };
         self.withdraw(cid, &want, None);
         self.schedule_blocked(now);
         for id in &want.sessions {
@@ -273,7 +294,9 @@ impl BitswapClient {
     /// Cancels a want at all peers but `except`.
     fn withdraw(&mut self, cid: &Cid, want: &Want, except: Option<&PeerId>) {
         for peer_id in want.sent_to.iter().filter(|p| Some(*p) != except) {
-            let Some(peer) = self.peers.get_mut(peer_id) else { continue };
+            let Some(peer) = self.peers.get_mut(peer_id) else {
+                continue;
+            };
             peer.remove_request(cid);
             if peer.cancel(cid) {
                 self.actions.push_back(Action::Wake(*peer_id));
@@ -287,13 +310,20 @@ impl BitswapClient {
             self.peers.retain(|_, p| p.connected);
         }
         let limits = self.limits;
-        let peer = self.peers.entry(id).or_insert_with(|| PeerState::new(&limits));
+        let peer = self
+            .peers
+            .entry(id)
+            .or_insert_with(|| PeerState::new(&limits));
         peer.connected = true;
         peer.unsupported = false;
         (peer.score, peer.usable) = (score, usable);
         // Sessions without a peer for some of their blocks try the new one at once.
-        let stuck: Vec<SessionId> =
-            self.sessions.iter().filter(|(_, s)| !s.queue.is_empty()).map(|(id, _)| *id).collect();
+        let stuck: Vec<SessionId> = self
+            .sessions
+            .iter()
+            .filter(|(_, s)| !s.queue.is_empty())
+            .map(|(id, _)| *id)
+            .collect();
         for session in stuck {
             self.schedule(session, now);
         }
@@ -308,7 +338,9 @@ impl BitswapClient {
 
     /// The last connection to a peer closed: its pending requests go to others.
     pub fn disconnected(&mut self, id: &PeerId, now: Instant) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.get_mut(id) else {
+            return;
+        };
         peer.connected = false;
         let pending: Vec<Cid> = peer.requests.keys().copied().collect();
         let listed = peer.reset();
@@ -328,7 +360,10 @@ impl BitswapClient {
     pub fn unsupported(&mut self, id: &PeerId, now: Instant) {
         self.disconnected(id, now);
         let limits = self.limits;
-        let peer = self.peers.entry(*id).or_insert_with(|| PeerState::new(&limits));
+        let peer = self
+            .peers
+            .entry(*id)
+            .or_insert_with(|| PeerState::new(&limits));
         peer.connected = true;
         peer.unsupported = true;
     }
@@ -355,7 +390,9 @@ impl BitswapClient {
 
     /// Adds a connected provider to a session: it gets want-blocks directly.
     pub fn provider(&mut self, id: SessionId, peer: PeerId, now: Instant) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         session.add_partner(peer);
         self.schedule(id, now);
     }
@@ -369,7 +406,9 @@ impl BitswapClient {
 
     /// The session's provider search has ended.
     pub fn search_done(&mut self, id: SessionId, now: Instant) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         session.searching = false;
         session.next_search = None;
         self.schedule(id, now);
@@ -377,9 +416,17 @@ impl BitswapClient {
 
     /// A peer sent HAVE or DONT_HAVE.
     pub fn presence(&mut self, peer_id: PeerId, cid: &Cid, have: bool, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&peer_id) else { return };
-        let Some(want) = self.wants.get_mut(cid) else { return };
-        let known = if have { &want.have[..] } else { &want.refused[..] };
+        let Some(peer) = self.peers.get_mut(&peer_id) else {
+            return;
+        };
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
+        let known = if have {
+            &want.have[..]
+        } else {
+            &want.refused[..]
+        };
         if !want.sent_to.contains(&peer_id) || known.contains(&peer_id) {
             return;
         }
@@ -434,7 +481,9 @@ impl BitswapClient {
         let mut touched: HashSet<SessionId> = HashSet::new();
         // Backwards, so that the oldest ends up first.
         for cid in cids.iter().rev() {
-            let Some(want) = self.wants.get_mut(cid) else { continue };
+            let Some(want) = self.wants.get_mut(cid) else {
+                continue;
+            };
             want.requests.retain(|p| p != peer);
             if want.requests.is_empty() {
                 for id in &want.sessions {
@@ -458,7 +507,10 @@ impl BitswapClient {
 
     /// Checks a received block, whose CID was computed from its bytes, against the requests.
     pub fn inspect(&mut self, peer_id: PeerId, cid: &Cid, bytes: usize, now: Instant) -> Verdict {
-        let asked = self.peers.get_mut(&peer_id).is_some_and(|p| p.was_asked(cid));
+        let asked = self
+            .peers
+            .get_mut(&peer_id)
+            .is_some_and(|p| p.was_asked(cid));
         if !asked {
             self.charge(peer_id, bytes as u64, now);
             return Verdict::Unasked;
@@ -471,8 +523,13 @@ impl BitswapClient {
 
     /// Charges a peer for unrequested bytes. Its pending requests are hedged, because it may be malicious.
     pub fn charge(&mut self, peer_id: PeerId, bytes: u64, now: Instant) {
-        self.actions.push_back(Action::Note(peer_id, Observation::Unasked { bytes }));
-        if self.peers.get(&peer_id).is_some_and(|p| !p.requests.is_empty()) {
+        self.actions
+            .push_back(Action::Note(peer_id, Observation::Unasked { bytes }));
+        if self
+            .peers
+            .get(&peer_id)
+            .is_some_and(|p| !p.requests.is_empty())
+        {
             self.hedge(&peer_id, usize::MAX, now);
         }
     }
@@ -484,12 +541,20 @@ impl BitswapClient {
         }
         let hash = *cid.hash();
         let v1 = [Codec::Raw, Codec::DagPb, Codec::DagCbor].map(|c| Cid::new_v1(c.code(), hash));
-        v1.into_iter().chain(Cid::new_v0(hash).ok()).find(|c| self.wants.contains_key(c))
+        v1.into_iter()
+            .chain(Cid::new_v0(hash).ok())
+            .find(|c| self.wants.contains_key(c))
     }
 
     /// Wanted blocks (CID as wanted, size) that `peer_id` delivered `at` are stored. True for each that was still
     /// wanted.
-    pub fn arrived(&mut self, peer_id: PeerId, blocks: &[(Cid, u32)], at: Instant, now: Instant) -> Vec<bool> {
+    pub fn arrived(
+        &mut self,
+        peer_id: PeerId,
+        blocks: &[(Cid, u32)],
+        at: Instant,
+        now: Instant,
+    ) -> Vec<bool> {
         let mut answered: SmallVec<[peer::BlockRequest; 8]> = SmallVec::new();
         let mut bytes = 0;
         let mut touched: HashSet<SessionId> = HashSet::new();
@@ -510,7 +575,9 @@ impl BitswapClient {
             for id in &want.sessions {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.wants.remove(cid);
-                    if let (None, Some(peer)) = (session.known_block_bytes(), self.peers.get_mut(&peer_id)) {
+                    if let (None, Some(peer)) =
+                        (session.known_block_bytes(), self.peers.get_mut(&peer_id))
+                    {
                         peer.got_first_block(*size);
                     }
                     session.got(peer_id, *size);
@@ -526,7 +593,11 @@ impl BitswapClient {
                 service = self.limits.timeout_floor;
             }
             if bytes > 0 {
-                let observation = Observation::Delivered { bytes, first_byte: service, whole: service };
+                let observation = Observation::Delivered {
+                    bytes,
+                    first_byte: service,
+                    whole: service,
+                };
                 self.actions.push_back(Action::Note(peer_id, observation));
             }
         }
@@ -540,10 +611,16 @@ impl BitswapClient {
     /// Charges the late peers with a request for a block that another peer delivered.
     fn charge_late_peers(&mut self, want: &Want, deliverer: &PeerId, cid: &Cid) {
         for id in want.requests.iter().filter(|p| *p != deliverer) {
-            let Some(peer) = self.peers.get_mut(id) else { continue };
+            let Some(peer) = self.peers.get_mut(id) else {
+                continue;
+            };
             if peer.charge_once() {
                 let promised = peer.requests.get(cid).is_some_and(|a| a.promised);
-                let observation = if promised { Observation::HaveWithoutDelivery } else { Observation::Timeout };
+                let observation = if promised {
+                    Observation::HaveWithoutDelivery
+                } else {
+                    Observation::Timeout
+                };
                 self.actions.push_back(Action::Note(*id, observation));
             }
         }
@@ -554,16 +631,26 @@ impl BitswapClient {
         if let Some(peer) = self.peers.get_mut(peer_id) {
             peer.progress(&[], bytes as u64, at, &self.limits);
         }
-        for session in self.sessions.values_mut().filter(|s| s.partners.iter().any(|p| p.peer == *peer_id)) {
+        for session in self
+            .sessions
+            .values_mut()
+            .filter(|s| s.partners.iter().any(|p| p.peer == *peer_id))
+        {
             session.duplicate_bytes += bytes as u64;
         }
     }
 
     fn queue_entry(&mut self, peer_id: PeerId, cid: Cid, kind: WantKind) {
-        if self.wants.get(&cid).is_some_and(|want| !self.may_ask(&peer_id, want)) {
+        if self
+            .wants
+            .get(&cid)
+            .is_some_and(|want| !self.may_ask(&peer_id, want))
+        {
             return;
         }
-        let Some(want) = self.wants.get_mut(&cid) else { return };
+        let Some(want) = self.wants.get_mut(&cid) else {
+            return;
+        };
         if !want.sent_to.contains(&peer_id) {
             want.sent_to.push(peer_id);
         }
@@ -573,11 +660,25 @@ impl BitswapClient {
             }
         }
         let priority = *want.priority.get_or_insert_with(|| {
-            self.next_priority = if self.next_priority <= 1 { i32::MAX } else { self.next_priority - 1 };
+            self.next_priority = if self.next_priority <= 1 {
+                i32::MAX
+            } else {
+                self.next_priority - 1
+            };
             self.next_priority
         });
-        let entry = WantlistEntry { cid, priority, kind, cancel: false, send_dont_have: true };
-        if self.peers.get_mut(&peer_id).is_some_and(|p| p.queue_entry(entry)) {
+        let entry = WantlistEntry {
+            cid,
+            priority,
+            kind,
+            cancel: false,
+            send_dont_have: true,
+        };
+        if self
+            .peers
+            .get_mut(&peer_id)
+            .is_some_and(|p| p.queue_entry(entry))
+        {
             self.actions.push_back(Action::Wake(peer_id));
         }
     }

@@ -13,8 +13,13 @@ impl BitswapClient {
     pub(crate) fn set_admitted(&mut self, admitted: Admitted, now: Instant) -> Vec<PeerId> {
         let before = std::mem::replace(&mut self.admitted, admitted);
         let has_changed = |id: &PeerId| before.to_content(id) != self.admitted.to_content(id);
-        let changed = self.peers.iter().filter(|(id, peer)| peer.connected && has_changed(id));
-        let changed: Vec<_> = changed.map(|(id, peer)| (*id, peer.score, peer.usable)).collect();
+        let changed = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| peer.connected && has_changed(id));
+        let changed: Vec<_> = changed
+            .map(|(id, peer)| (*id, peer.score, peer.usable))
+            .collect();
 
         let mut new = Vec::new();
         for (id, score, usable) in changed {
@@ -37,7 +42,9 @@ impl BitswapClient {
 
     /// Whether [`BitswapClient::allow_outside`] was called for the session.
     pub(crate) fn asks_outside(&self, id: SessionId) -> bool {
-        self.sessions.get(&id).is_some_and(|session| session.asks_outside)
+        self.sessions
+            .get(&id)
+            .is_some_and(|session| session.asks_outside)
     }
 
     /// Whether the session may ask only admitted peers.

@@ -11,7 +11,9 @@ const MAX_NOTED: usize = 64;
 impl BitswapClient {
     /// A peer started a message of `bytes`, which is over the limit: one of the requested blocks is too large.
     pub fn too_long(&mut self, id: PeerId, bytes: u64, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
         match peer.oldest_requests(2)[..] {
             [] => {}
             [cid] => self.mark_oversized(id, &cid, bytes, now),
@@ -27,7 +29,9 @@ impl BitswapClient {
             peer.remove_request(cid);
             peer.served(cid);
         }
-        let Some(want) = self.wants.get_mut(cid) else { return };
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
         want.have.retain(|peer| *peer != id);
         want.sent_to.retain(|peer| *peer != id);
         want.oversized_at.push(id);
@@ -44,6 +48,10 @@ impl BitswapClient {
     /// The length of the message in which a peer sent this block to the session, if it was over the limit.
     pub fn too_large(&self, id: SessionId, cid: &Cid) -> Option<u64> {
         let session = self.sessions.get(&id)?;
-        session.too_large.iter().find(|(large, _)| large == cid).map(|(_, bytes)| *bytes)
+        session
+            .too_large
+            .iter()
+            .find(|(large, _)| large == cid)
+            .map(|(_, bytes)| *bytes)
     }
 }

@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{ClientLimits, arrivals, arrivals::Arrivals, first_blocks::CHUNK_BYTES, samples::Samples};
+use super::{
+    ClientLimits, arrivals, arrivals::Arrivals, first_blocks::CHUNK_BYTES, samples::Samples,
+};
 use crate::{
     base::Cid,
     exchange::message::{WantKind, WantlistEntry},
@@ -157,13 +159,20 @@ impl PeerState {
 
     /// Whether it can get a request for `bytes`. While sessions compete, the size does not matter: small blocks would
     /// take the whole window before a large one fits.
-    pub(super) fn has_capacity(&self, bytes: usize, contended: bool, limits: &ClientLimits) -> bool {
+    pub(super) fn has_capacity(
+        &self,
+        bytes: usize,
+        contended: bool,
+        limits: &ClientLimits,
+    ) -> bool {
         let requests = match self.timeouts {
             _ if self.oversized_message.is_some() => 1,
             0 => limits.asks_per_peer,
             _ => PROBE_REQUESTS,
         };
-        let ahead = self.pace().map_or(usize::MAX, |pace| (pace * AHEAD_SECONDS) as usize);
+        let ahead = self
+            .pace()
+            .map_or(usize::MAX, |pace| (pace * AHEAD_SECONDS) as usize);
         let fits = match contended {
             true => self.requests.len() < 2 || self.inflight < self.window.min(ahead),
             false => self.inflight + bytes <= self.window.min(ahead.max(2 * bytes)),
@@ -186,14 +195,18 @@ impl PeerState {
         let pace = self.pace()?;
         let long = self.requests.len() > 1 && self.inflight as f64 > pace * AHEAD_SECONDS;
         let (_, oldest) = self.oldest().filter(|_| long)?;
-        let since = self.queue_hedged.map_or(oldest.at, |queue_hedged| queue_hedged.max(oldest.at));
+        let since = self
+            .queue_hedged
+            .map_or(oldest.at, |queue_hedged| queue_hedged.max(oldest.at));
         Some(since + Duration::from_secs_f64(AHEAD_SECONDS))
     }
 
     /// The requests behind a long queue, the last first, with the expected seconds; without those being received.
     pub(super) fn long_queue(&mut self, now: Instant) -> Vec<(Cid, f64)> {
         self.queue_hedged = Some(now);
-        let Some(pace) = self.pace() else { return Vec::new() };
+        let Some(pace) = self.pace() else {
+            return Vec::new();
+        };
         let (mut ahead, coming) = (0, self.arrivals.length());
         let mut out = Vec::new();
         for cid in self.oldest_requests(usize::MAX) {
@@ -216,12 +229,27 @@ impl PeerState {
         (latency + (self.inflight + bytes) as f64 / rate) / self.score.max(0.01).powi(2)
     }
 
-    pub(super) fn add_request(&mut self, cid: Cid, bytes: usize, promised: bool, already_listed: bool, now: Instant) {
+    pub(super) fn add_request(
+        &mut self,
+        cid: Cid,
+        bytes: usize,
+        promised: bool,
+        already_listed: bool,
+        now: Instant,
+    ) {
         let wanted_before = already_listed || !promised && self.remote.contains_key(&cid);
         let idle = self.requests.is_empty() && !wanted_before;
         self.asked += 1;
         let due = self.answered_bytes + self.inflight as u64 + OVERTAKING * bytes as u64;
-        let ask = BlockRequest { at: now, bytes, idle, promised, already_listed, seq: self.asked, due };
+        let ask = BlockRequest {
+            at: now,
+            bytes,
+            idle,
+            promised,
+            already_listed,
+            seq: self.asked,
+            due,
+        };
         if let Some(old) = self.requests.insert(cid, ask) {
             self.inflight -= old.bytes;
         }
@@ -229,7 +257,8 @@ impl PeerState {
         self.order.push_back((cid, now));
         if self.order.len() > 4 * self.requests.len() + 64 {
             let requests = &self.requests;
-            self.order.retain(|(cid, at)| requests.get(cid).is_some_and(|a| a.at == *at));
+            self.order
+                .retain(|(cid, at)| requests.get(cid).is_some_and(|a| a.at == *at));
         }
     }
 
@@ -254,7 +283,10 @@ impl PeerState {
 
     /// The blocks of the `n` oldest pending requests.
     pub(super) fn oldest_requests(&self, n: usize) -> Vec<Cid> {
-        let live = self.order.iter().filter(|(cid, at)| self.requests.get(cid).is_some_and(|a| a.at == *at));
+        let live = self
+            .order
+            .iter()
+            .filter(|(cid, at)| self.requests.get(cid).is_some_and(|a| a.at == *at));
         live.take(n).map(|(cid, _)| *cid).collect()
     }
 
@@ -271,20 +303,30 @@ impl PeerState {
             Lateness::Late => self.late_after,
             Lateness::Stalled => self.late_after * 2,
             Lateness::TimedOut => {
-                let first = (self.late_after * 4).clamp(limits.timeout_floor, limits.timeout_ceiling);
-                first.saturating_mul(1 << self.timeouts.min(8)).min(limits.timeout_ceiling * 2)
+                let first =
+                    (self.late_after * 4).clamp(limits.timeout_floor, limits.timeout_ceiling);
+                first
+                    .saturating_mul(1 << self.timeouts.min(8))
+                    .min(limits.timeout_ceiling * 2)
             }
         }
     }
 
     /// Since when silence counts towards a step of lateness. Steady progress of a block postpones every step; other
     /// bytes show only that the peer is alive and postpone the timeout. Both are bounded.
-    pub(super) fn silent_since(&self, step: Lateness, pending: Instant, limits: &ClientLimits) -> Instant {
+    pub(super) fn silent_since(
+        &self,
+        step: Lateness,
+        pending: Instant,
+        limits: &ClientLimits,
+    ) -> Instant {
         if let Some(from) = self.arrivals.silent_from() {
             return from.clamp(pending, pending + arrivals::LONGEST);
         }
         match self.last_heard {
-            Some(heard) if step == Lateness::TimedOut => heard.clamp(pending, pending + limits.timeout_ceiling * 4),
+            Some(heard) if step == Lateness::TimedOut => {
+                heard.clamp(pending, pending + limits.timeout_ceiling * 4)
+            }
             _ => pending,
         }
     }
@@ -328,7 +370,10 @@ impl PeerState {
         limits: &ClientLimits,
     ) -> Duration {
         let mut service = Duration::ZERO;
-        self.latest_answered = requests.iter().map(|ask| ask.seq).fold(self.latest_answered, u64::max);
+        self.latest_answered = requests
+            .iter()
+            .map(|ask| ask.seq)
+            .fold(self.latest_answered, u64::max);
         self.answered_bytes += requests.iter().map(|ask| ask.bytes as u64).sum::<u64>();
         if let Some(oldest) = requests.iter().map(|a| a.at).min() {
             let since = self.last_progress.map_or(oldest, |p| p.max(oldest));
@@ -338,12 +383,21 @@ impl PeerState {
                 let age = at.saturating_duration_since(ask.at);
                 if ask.idle {
                     self.latency.push(age);
-                    self.rtt = Some(self.rtt.map_or(age, |r| if age < r { age } else { (r * 7 + age) / 8 }));
+                    self.rtt = Some(
+                        self.rtt
+                            .map_or(age, |r| if age < r { age } else { (r * 7 + age) / 8 }),
+                    );
                 }
                 self.age.push(age);
             }
-            let p95 = self.latency.p95().max(self.gap.p95()).unwrap_or(limits.late_unknown);
-            self.late_after = p95.mul_f64(1.5).clamp(limits.late_floor, limits.late_ceiling);
+            let p95 = self
+                .latency
+                .p95()
+                .max(self.gap.p95())
+                .unwrap_or(limits.late_unknown);
+            self.late_after = p95
+                .mul_f64(1.5)
+                .clamp(limits.late_floor, limits.late_ceiling);
             self.measure_rate(since, bytes, at, limits);
         }
         self.last_progress = Some(self.last_progress.map_or(at, |p| p.max(at)));
@@ -389,7 +443,10 @@ impl PeerState {
         self.remembered_order.push_back(print);
         if self.remembered_order.len() > MAX_REMEMBERED
             && let Some(old) = self.remembered_order.pop_front()
-            && self.remembered.get(&old).is_some_and(|(_, last)| self.seq.wrapping_sub(*last) == MAX_REMEMBERED as u32)
+            && self
+                .remembered
+                .get(&old)
+                .is_some_and(|(_, last)| self.seq.wrapping_sub(*last) == MAX_REMEMBERED as u32)
         {
             self.remembered.remove(&old);
         }
@@ -398,7 +455,9 @@ impl PeerState {
     /// Whether this block was requested; each request covers one copy.
     pub(super) fn was_asked(&mut self, cid: &Cid) -> bool {
         let print = self.fingerprint(cid);
-        let Some((count, _)) = self.remembered.get_mut(&print) else { return false };
+        let Some((count, _)) = self.remembered.get_mut(&print) else {
+            return false;
+        };
         *count -= 1;
         if *count == 0 {
             self.remembered.remove(&print);
@@ -427,8 +486,13 @@ impl PeerState {
             self.outbox.remove(cid);
             return false;
         }
-        let entry =
-            WantlistEntry { cid: *cid, priority: 0, kind: WantKind::Block, cancel: true, send_dont_have: false };
+        let entry = WantlistEntry {
+            cid: *cid,
+            priority: 0,
+            kind: WantKind::Block,
+            cancel: true,
+            send_dont_have: false,
+        };
         if self.outbox.insert(*cid, entry).is_none() {
             self.outbox_order.push_back(*cid);
         }
@@ -453,7 +517,13 @@ impl PeerState {
                     }
                     Some(_) => {}
                     None => {
-                        let entry = WantlistEntry { cid, priority: 1, kind, cancel: false, send_dont_have: true };
+                        let entry = WantlistEntry {
+                            cid,
+                            priority: 1,
+                            kind,
+                            cancel: false,
+                            send_dont_have: true,
+                        };
                         // Requested twice, it may be sent twice.
                         self.remember(&cid);
                         self.outbox.insert(cid, entry);
@@ -466,7 +536,9 @@ impl PeerState {
         while entries.len() < max
             && let Some(cid) = self.outbox_order.pop_front()
         {
-            let Some(entry) = self.outbox.remove(&cid) else { continue };
+            let Some(entry) = self.outbox.remove(&cid) else {
+                continue;
+            };
             if entry.cancel {
                 self.remote.remove(&cid);
             } else {
@@ -486,8 +558,8 @@ impl PeerState {
 
     /// Whether to charge it because another peer delivered its block; true once per silence.
     pub(super) fn charge_once(&mut self) -> bool {
-        let chargeable =
-            self.lateness >= Lateness::Stalled || self.lateness == Lateness::Late && self.last_progress.is_none();
+        let chargeable = self.lateness >= Lateness::Stalled
+            || self.lateness == Lateness::Late && self.last_progress.is_none();
         chargeable && !std::mem::replace(&mut self.charged, true)
     }
 
@@ -509,7 +581,9 @@ impl PeerState {
         self.woken = false;
         self.outbox_order.clear();
         let listed = self.remote.drain().map(|(cid, _)| cid);
-        listed.chain(self.outbox.drain().map(|(cid, _)| cid)).collect()
+        listed
+            .chain(self.outbox.drain().map(|(cid, _)| cid))
+            .collect()
     }
 }
 
@@ -519,11 +593,19 @@ mod tests {
     use crate::base::{Block, Codec, Hash, time};
 
     fn cid(n: u32) -> Cid {
-        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid()
+        *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+            .unwrap()
+            .cid()
     }
 
     fn entry(n: u32, kind: WantKind) -> WantlistEntry {
-        WantlistEntry { cid: cid(n), priority: 1, kind, cancel: false, send_dont_have: true }
+        WantlistEntry {
+            cid: cid(n),
+            priority: 1,
+            kind,
+            cancel: false,
+            send_dont_have: true,
+        }
     }
 
     #[test]
@@ -536,7 +618,10 @@ mod tests {
         p.cancel(&cid(3));
         let (entries, full) = p.drain(100).unwrap();
         assert!(full);
-        assert_eq!(entries, [entry(1, WantKind::Block), entry(2, WantKind::Have)]);
+        assert_eq!(
+            entries,
+            [entry(1, WantKind::Block), entry(2, WantKind::Have)]
+        );
         assert!(p.cancel(&cid(2)));
         let (entries, full) = p.drain(100).unwrap();
         assert!(!full && entries[0].cancel && entries.len() == 1);
@@ -555,15 +640,25 @@ mod tests {
         assert!(!p.was_asked(&cid(1)) && !p.was_asked(&cid(2)));
         // The answered requests are forgotten, but not a later one.
         let others = std::iter::repeat_n(2, MAX_REMEMBERED - 3);
-        others.chain([1, 2, 2]).for_each(|number| p.remember(&cid(number)));
+        others
+            .chain([1, 2, 2])
+            .for_each(|number| p.remember(&cid(number)));
         assert!(p.was_asked(&cid(1)));
     }
 
     #[test]
     fn the_answer_to_an_earlier_want_is_no_measure_of_latency() {
-        let (limits, now, age) = (ClientLimits::default(), time::now(), Duration::from_millis(1));
+        let (limits, now, age) = (
+            ClientLimits::default(),
+            time::now(),
+            Duration::from_millis(1),
+        );
         // Small blocks are sent instead of a HAVE.
-        for (kind, promised) in [(WantKind::Have, false), (WantKind::Block, true), (WantKind::Have, true)] {
+        for (kind, promised) in [
+            (WantKind::Have, false),
+            (WantKind::Block, true),
+            (WantKind::Have, true),
+        ] {
             let mut p = PeerState::new(&limits);
             p.queue_entry(entry(1, kind));
             p.drain(1);

@@ -23,7 +23,9 @@ impl Samples {
     pub(super) fn p95(&self) -> Option<Duration> {
         let mut sorted: Vec<Duration> = self.samples.iter().copied().collect();
         sorted.sort_unstable();
-        sorted.get((sorted.len() * 95).div_ceil(100).saturating_sub(1)).copied()
+        sorted
+            .get((sorted.len() * 95).div_ceil(100).saturating_sub(1))
+            .copied()
     }
 }
 

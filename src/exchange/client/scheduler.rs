@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use super::{Action, BitswapClient, SessionId, Want, peer::Lateness, peer::PeerState, session::SessionState};
+use super::{
+    Action, BitswapClient, SessionId, Want, peer::Lateness, peer::PeerState, session::SessionState,
+};
 use crate::{
     base::{Cid, PeerId},
     exchange::message::WantKind,
@@ -38,7 +40,9 @@ fn class(peer: &PeerState) -> u8 {
 impl BitswapClient {
     /// Requests the session's queued blocks as far as its peers' windows allow, and searches peers for the rest.
     pub(super) fn schedule(&mut self, id: SessionId, now: Instant) {
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         let mut queue = std::mem::take(&mut session.queue);
         let bytes = session.known_block_bytes();
         let mut kept = Vec::new();
@@ -47,8 +51,12 @@ impl BitswapClient {
         while kept.len() < SCAN
             && let Some(cid) = queue.pop_front()
         {
-            let Some(session) = self.sessions.get(&id) else { break };
-            let Some(want) = self.wants.get(&cid) else { continue };
+            let Some(session) = self.sessions.get(&id) else {
+                break;
+            };
+            let Some(want) = self.wants.get(&cid) else {
+                continue;
+            };
             if !session.wants.contains(&cid) || !want.requests.is_empty() {
                 continue;
             }
@@ -66,7 +74,11 @@ impl BitswapClient {
                     }
                     kept.push(cid);
                     // The wants behind it have the same candidates, unless a peer refused this one.
-                    if self.wants.get(&cid).is_some_and(|w| w.refused.is_empty() && w.skipped.is_empty()) {
+                    if self
+                        .wants
+                        .get(&cid)
+                        .is_some_and(|w| w.refused.is_empty() && w.skipped.is_empty())
+                    {
                         break;
                     }
                 }
@@ -80,11 +92,18 @@ impl BitswapClient {
             queue.push_front(cid);
         }
         if let Some(session) = self.sessions.get(&id) {
-            let still = session.stuck.iter().filter(|cid| !stuck.contains(cid) && self.is_in_doubt(session, cid));
+            let still = session
+                .stuck
+                .iter()
+                .filter(|cid| !stuck.contains(cid) && self.is_in_doubt(session, cid));
             stuck.splice(..0, still.copied().collect::<Vec<_>>());
         }
         if let Some(session) = self.sessions.get_mut(&id) {
-            session.stuck = stuck.iter().take(self.limits.probe_blocks).copied().collect();
+            session.stuck = stuck
+                .iter()
+                .take(self.limits.probe_blocks)
+                .copied()
+                .collect();
             session.queue = queue;
             if full && !std::mem::replace(&mut session.blocked, true) {
                 self.blocked.push_back(id);
@@ -96,7 +115,9 @@ impl BitswapClient {
     /// Whether a block was only requested again, from peers that are silent or after all had refused it. The search for it
     /// continues then, instead of beginning anew with each such request.
     fn is_in_doubt(&self, session: &SessionState, cid: &Cid) -> bool {
-        let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else { return false };
+        let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else {
+            return false;
+        };
         let doubtful = |id: &PeerId| {
             let silent = self.peers.get(id).is_some_and(|peer| class(peer) >= SILENT);
             silent || want.refused_before && !want.have.contains(id)
@@ -109,8 +130,12 @@ impl BitswapClient {
     pub(super) fn schedule_blocked(&mut self, now: Instant) {
         let mut served = 0;
         for _ in 0..self.blocked.len() {
-            let Some(id) = self.blocked.pop_front() else { return };
-            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            let Some(id) = self.blocked.pop_front() else {
+                return;
+            };
+            let Some(session) = self.sessions.get_mut(&id) else {
+                continue;
+            };
             let queued = session.queue.len();
             session.blocked = false;
             self.schedule(id, now);
@@ -130,7 +155,12 @@ impl BitswapClient {
     /// A wanted block links to blocks of this size. Taken to be as small as their parent, they would all be requested at
     /// once, and on a slow link later requests would wait behind them for minutes.
     pub(crate) fn expect_children(&mut self, parent: &Cid, bytes: u32) {
-        for id in self.wants.get(parent).iter().flat_map(|want| &want.sessions) {
+        for id in self
+            .wants
+            .get(parent)
+            .iter()
+            .flat_map(|want| &want.sessions)
+        {
             if let Some(session) = self.sessions.get_mut(id) {
                 session.next_bytes = bytes;
             }
@@ -139,26 +169,53 @@ impl BitswapClient {
 
     /// The best peer for a want, among those that suit with their class.
     fn pick(&self, want: &Want, session: &SessionState, suits: fn(&PeerState, u8) -> bool) -> Pick {
-        let shared = want.sessions.iter().filter_map(|s| self.sessions.get(s)).flat_map(|s| &s.partners);
-        let partners = if want.sessions.len() > 1 { None } else { Some(&session.partners) };
+        let shared = want
+            .sessions
+            .iter()
+            .filter_map(|s| self.sessions.get(s))
+            .flat_map(|s| &s.partners);
+        let partners = if want.sessions.len() > 1 {
+            None
+        } else {
+            Some(&session.partners)
+        };
         let candidates = want
             .have
             .iter()
             .copied()
             .chain(partners.into_iter().flatten().map(|p| p.peer))
-            .chain(partners.is_none().then_some(shared).into_iter().flatten().map(|p| p.peer));
+            .chain(
+                partners
+                    .is_none()
+                    .then_some(shared)
+                    .into_iter()
+                    .flatten()
+                    .map(|p| p.peer),
+            );
         let mut best: Option<(u8, u8, f64, PeerId)> = None;
         let mut best_full = u8::MAX;
         let contended = self.blocked.len() > usize::from(session.blocked);
         for id in candidates {
-            let Some(peer) = self.peers.get(&id) else { continue };
+            let Some(peer) = self.peers.get(&id) else {
+                continue;
+            };
             if !peer.reachable()
                 || !self.may_ask(&id, want)
-                || [&want.refused[..], &want.requests[..], &want.oversized_at[..]].iter().any(|l| l.contains(&id))
+                || [
+                    &want.refused[..],
+                    &want.requests[..],
+                    &want.oversized_at[..],
+                ]
+                .iter()
+                .any(|l| l.contains(&id))
             {
                 continue;
             }
-            let class = if want.skipped.contains(&id) { SILENT } else { class(peer) };
+            let class = if want.skipped.contains(&id) {
+                SILENT
+            } else {
+                class(peer)
+            };
             if !suits(peer, class) {
                 continue;
             }
@@ -171,7 +228,11 @@ impl BitswapClient {
             let doubt = if want.have.contains(&id) { 1.0 } else { 1.25 };
             let eta = peer.eta(session.block_bytes()) * doubt;
             // Among unresponsive peers the one with the fewest timeouts, so that it is not always the same one.
-            let times = want.timeouts.iter().find(|(peer, _)| *peer == id).map_or(0, |(_, times)| *times);
+            let times = want
+                .timeouts
+                .iter()
+                .find(|(peer, _)| *peer == id)
+                .map_or(0, |(_, times)| *times);
             let timeouts = if class >= SILENT { times } else { 0 };
             if best.is_none_or(|(c, v, e, _)| (class, timeouts, eta) < (c, v, e)) {
                 best = Some((class, timeouts, eta, id));
@@ -187,14 +248,25 @@ impl BitswapClient {
     }
 
     fn request_block(&mut self, peer_id: PeerId, cid: Cid, bytes: Option<usize>, now: Instant) {
-        let Some(want) = self.wants.get_mut(&cid) else { return };
+        let Some(want) = self.wants.get_mut(&cid) else {
+            return;
+        };
         let promised = want.have.contains(&peer_id);
         let skipped = want.skipped.contains(&peer_id);
         want.requests.push(peer_id);
-        let Some(peer) = self.peers.get_mut(&peer_id) else { return };
+        let Some(peer) = self.peers.get_mut(&peer_id) else {
+            return;
+        };
         // Repeating an entry of its wantlist would make it send a block again that is already on its way.
-        let already_listed = (peer.timeouts == 0 || !peer.arrivals.is_empty()) && !skipped && peer.lists_block(&cid);
-        peer.add_request(cid, peer.request_bytes(bytes), promised, already_listed, now);
+        let already_listed =
+            (peer.timeouts == 0 || !peer.arrivals.is_empty()) && !skipped && peer.lists_block(&cid);
+        peer.add_request(
+            cid,
+            peer.request_bytes(bytes),
+            promised,
+            already_listed,
+            now,
+        );
         if already_listed {
             return;
         }
@@ -204,7 +276,9 @@ impl BitswapClient {
 
     /// Requests the `n` oldest pending blocks of `late` from a second peer.
     pub(super) fn hedge(&mut self, late: &PeerId, n: usize, now: Instant) {
-        let Some(peer) = self.peers.get(late) else { return };
+        let Some(peer) = self.peers.get(late) else {
+            return;
+        };
         let pending = peer.oldest_requests(n);
         for cid in &pending {
             self.ask_second(*cid, f64::INFINITY, now);
@@ -215,14 +289,24 @@ impl BitswapClient {
     /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many bad providers an ordinary
     /// hedge most often goes to another bad one.
     pub(super) fn hedge_unproven(&mut self, silent: &PeerId, now: Instant) {
-        let Some(peer) = self.peers.get(silent) else { return };
+        let Some(peer) = self.peers.get(silent) else {
+            return;
+        };
         // Its oldest request stays until it is late, which tells a distant peer from a stalling one.
         let kept = usize::from(peer.lateness == Lateness::InTime);
         for cid in peer.oldest_requests(usize::MAX).into_iter().skip(kept) {
             let unproven = |id: &PeerId| self.peers.get(id).is_some_and(PeerState::is_unproven);
-            let Some(want) = self.wants.get(&cid).filter(|want| want.requests.iter().all(unproven)) else { continue };
+            let Some(want) = self
+                .wants
+                .get(&cid)
+                .filter(|want| want.requests.iter().all(unproven))
+            else {
+                continue;
+            };
             let session = want.sessions.first().and_then(|id| self.sessions.get(id));
-            let Some(session) = session.filter(|session| session.may_hedge()) else { continue };
+            let Some(session) = session.filter(|session| session.may_hedge()) else {
+                continue;
+            };
             let bytes = session.known_block_bytes();
             let suits = |peer: &PeerState, class| class < SILENT && !peer.is_unproven();
             if let Pick::Peer(proven, _) = self.pick(want, session, suits) {
@@ -234,7 +318,9 @@ impl BitswapClient {
 
     /// Requests the blocks behind a peer's long queue from faster peers, and searches more if none is known.
     pub(super) fn hedge_long_queue(&mut self, slow: &PeerId, now: Instant) {
-        let Some(peer) = self.peers.get_mut(slow) else { return };
+        let Some(peer) = self.peers.get_mut(slow) else {
+            return;
+        };
         let mut stuck: BTreeMap<SessionId, Vec<Cid>> = BTreeMap::new();
         let waiting = peer.long_queue(now);
         // Only the later half, so that the two peers do not send the same blocks.
@@ -254,14 +340,21 @@ impl BitswapClient {
 
     /// Sends a second request for a block, if the other peer is expected to deliver it within `seconds`.
     fn ask_second(&mut self, cid: Cid, seconds: f64, now: Instant) {
-        let Some(want) = self.wants.get(&cid).filter(|want| want.requests.len() == 1) else { return };
-        let Some(session) = want.sessions.first().and_then(|s| self.sessions.get(s)) else { return };
+        let Some(want) = self.wants.get(&cid).filter(|want| want.requests.len() == 1) else {
+            return;
+        };
+        let Some(session) = want.sessions.first().and_then(|s| self.sessions.get(s)) else {
+            return;
+        };
         if !session.may_hedge() {
             return;
         }
         let bytes = session.known_block_bytes();
         if let Pick::Peer(second, _) = self.pick(want, session, |_, class| class < SILENT)
-            && self.peers.get(&second).is_some_and(|peer| peer.eta(session.block_bytes()) < seconds)
+            && self
+                .peers
+                .get(&second)
+                .is_some_and(|peer| peer.eta(session.block_bytes()) < seconds)
         {
             self.hedges += 1;
             self.request_block(second, cid, bytes, now);
@@ -271,7 +364,9 @@ impl BitswapClient {
     /// Searches peers for the blocks `stuck`: by want-haves to more connected peers, then through routing.
     pub(super) fn search_peers(&mut self, id: SessionId, stuck: &[Cid], now: Instant) {
         let limits = self.limits;
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         if stuck.is_empty() {
             // All blocks have a peer: the next search starts with the best peers again.
             (session.next_probe, session.next_search, session.next_round) = (None, None, None);
@@ -284,11 +379,13 @@ impl BitswapClient {
             session.next_probe = Some(now + limits.probe_wait);
         }
         if session.next_search.is_none() && !session.searching {
-            let wait = SessionState::wait(limits.search_base, limits.search_ceiling, session.searches);
+            let wait =
+                SessionState::wait(limits.search_base, limits.search_ceiling, session.searches);
             session.next_search = Some(now + wait);
         }
         if session.next_round.is_none() {
-            let wait = SessionState::wait(limits.round_base, limits.round_ceiling, session.rounds + 1);
+            let wait =
+                SessionState::wait(limits.round_base, limits.round_ceiling, session.rounds + 1);
             session.next_round = Some(now + wait);
         }
         let breadth = session.breadth;
@@ -296,15 +393,20 @@ impl BitswapClient {
         let mut likely: Vec<(PeerId, f64)> = self
             .peers
             .iter()
-            .filter(|(id, p)| p.reachable() && !is_endpoint(id) && (asks_outside || self.admitted.to_content(id)))
+            .filter(|(id, p)| {
+                p.reachable() && !is_endpoint(id) && (asks_outside || self.admitted.to_content(id))
+            })
             .map(|(id, p)| (*id, p.score))
             .collect();
         likely.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         for cid in stuck.iter().take(limits.probe_blocks) {
             self.probe_sources(id, *cid);
             for (peer, _) in likely.iter().take(breadth) {
-                let fresh =
-                    |w: &Want| ![&w.sent_to[..], &w.refused[..], &w.oversized_at[..]].iter().any(|l| l.contains(peer));
+                let fresh = |w: &Want| {
+                    ![&w.sent_to[..], &w.refused[..], &w.oversized_at[..]]
+                        .iter()
+                        .any(|l| l.contains(peer))
+                };
                 let fresh = self.wants.get(cid).is_some_and(fresh);
                 if fresh {
                     self.queue_entry(*peer, *cid, WantKind::Have);
@@ -316,7 +418,9 @@ impl BitswapClient {
     /// Runs the session's expired timers: more want-haves, another search, another round after refusals.
     pub(super) fn tick_session(&mut self, id: SessionId, now: Instant) {
         let limits = self.limits;
-        let Some(session) = self.sessions.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
         if session.wants.is_empty() {
             (session.next_probe, session.next_search, session.next_round) = (None, None, None);
             return;
@@ -344,8 +448,17 @@ impl BitswapClient {
             session.searching = true;
             session.searches += 1;
             // The root's providers first, then those of a missing block, which may be others.
-            let missing = session.queue.front().or(session.stuck.first()).copied().unwrap_or(session.root);
-            let cid = if session.searches.is_multiple_of(2) { missing } else { session.root };
+            let missing = session
+                .queue
+                .front()
+                .or(session.stuck.first())
+                .copied()
+                .unwrap_or(session.root);
+            let cid = if session.searches.is_multiple_of(2) {
+                missing
+            } else {
+                session.root
+            };
             self.actions.push_back(Action::Search { session: id, cid });
         }
         if again {
@@ -356,12 +469,16 @@ impl BitswapClient {
     /// Cancels a want at peers that refused it or sent no presence, so that they can get it again: their response may
     /// have been lost or have changed.
     fn forget_answers(&mut self, cid: &Cid) {
-        let Some(want) = self.wants.get_mut(cid) else { return };
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
         let refused = std::mem::take(&mut want.refused);
         want.refused_before |= !refused.is_empty();
         let (peers, actions) = (&mut self.peers, &mut self.actions);
         want.sent_to.retain(|id| {
-            let Some(peer) = peers.get_mut(id) else { return false };
+            let Some(peer) = peers.get_mut(id) else {
+                return false;
+            };
             let owes = want.requests.contains(id) || peer.lists_block(cid) && !refused.contains(id);
             if owes || want.have.contains(id) {
                 return true;

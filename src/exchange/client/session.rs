@@ -126,8 +126,14 @@ impl SessionState {
 
     pub(super) fn got(&mut self, peer: PeerId, bytes: u32) {
         let sample = f64::from(bytes);
-        self.size = if self.sized { self.size + 0.2 * (sample - self.size) } else { sample.max(4096.0) };
-        self.size = self.size.max(f64::from(std::mem::take(&mut self.next_bytes)));
+        self.size = if self.sized {
+            self.size + 0.2 * (sample - self.size)
+        } else {
+            sample.max(4096.0)
+        };
+        self.size = self
+            .size
+            .max(f64::from(std::mem::take(&mut self.next_bytes)));
         self.sized = true;
         self.bytes += u64::from(bytes);
         self.add_partner(peer);
@@ -167,7 +173,11 @@ impl SessionState {
     pub(super) fn report(&self) -> Report {
         Report {
             asked: self.asked.len(),
-            refused: self.refused.iter().filter(|peer| !is_endpoint(peer)).count(),
+            refused: self
+                .refused
+                .iter()
+                .filter(|peer| !is_endpoint(peer))
+                .count(),
             providers: self.providers + self.http.named.len(),
             searches: self.searches,
         }
@@ -175,7 +185,8 @@ impl SessionState {
 
     /// The wait before the next search or round; it doubles with each.
     pub(super) fn wait(base: Duration, ceiling: Duration, done: u32) -> Duration {
-        base.saturating_mul(1u32.checked_shl(done.saturating_sub(1)).unwrap_or(u32::MAX)).min(ceiling)
+        base.saturating_mul(1u32.checked_shl(done.saturating_sub(1)).unwrap_or(u32::MAX))
+            .min(ceiling)
     }
 
     /// Whether duplicates are few enough for hedged requests.
@@ -187,6 +198,9 @@ impl SessionState {
         if self.wants.is_empty() {
             return None;
         }
-        [self.next_probe, self.next_search, self.next_round].into_iter().flatten().min()
+        [self.next_probe, self.next_search, self.next_round]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

@@ -23,7 +23,9 @@ use crate::{
 const SIZE: u32 = 262_144;
 
 fn cid(n: u32) -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid()
+    *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+        .unwrap()
+        .cid()
 }
 
 fn ms(n: u64) -> Duration {
@@ -92,7 +94,11 @@ impl Sim {
         let node = |behavior: &Behavior| Node {
             id: PeerId::random(),
             behavior: *behavior,
-            has: if *behavior == Behavior::Junk { BTreeSet::new() } else { (0..blocks).map(cid).collect() },
+            has: if *behavior == Behavior::Junk {
+                BTreeSet::new()
+            } else {
+                (0..blocks).map(cid).collect()
+            },
             delay: ms(5),
             rate: 500e6,
             busy_until: now,
@@ -129,14 +135,18 @@ impl Sim {
     }
 
     fn random(&mut self, below: u64) -> u64 {
-        self.seed = self.seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        self.seed = self
+            .seed
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         (self.seed >> 33) % below.max(1)
     }
 
     fn post(&mut self, delay: Duration, event: Event) {
         let jitter = self.random(self.jitter_ms + 1);
         self.seq += 1;
-        self.queue.insert((self.now + delay + ms(jitter), self.seq), event);
+        self.queue
+            .insert((self.now + delay + ms(jitter), self.seq), event);
     }
 
     fn want_all(&mut self, session: SessionId, blocks: impl IntoIterator<Item = u32>) {
@@ -155,9 +165,14 @@ impl Sim {
             for action in actions {
                 match action {
                     Action::Wake(peer) => {
-                        let Some(n) = self.nodes.iter().position(|p| p.id == peer) else { continue };
+                        let Some(n) = self.nodes.iter().position(|p| p.id == peer) else {
+                            continue;
+                        };
                         while let Some((entries, full)) = self.client.drain(&peer, 512) {
-                            let blocks = entries.iter().filter(|e| !e.cancel && e.kind == WantKind::Block).count();
+                            let blocks = entries
+                                .iter()
+                                .filter(|e| !e.cancel && e.kind == WantKind::Block)
+                                .count();
                             self.asked[n] += blocks;
                             let delay = self.nodes[n].delay;
                             self.post(delay, Event::Wants(n, entries, full));
@@ -168,8 +183,11 @@ impl Sim {
                         self.reputation.note(peer, observation, wall, 0.0);
                         let score = self.reputation.score(&peer, wall);
                         let usable = score.banned_until_ms.is_none();
-                        let value =
-                            if self.reputation.usable(&peer, wall) { score.value } else { score.value.min(0.1) };
+                        let value = if self.reputation.usable(&peer, wall) {
+                            score.value
+                        } else {
+                            score.value.min(0.1)
+                        };
                         self.client.rate(&peer, value, usable);
                     }
                     Action::Search { session, cid } => self.searches.push((session, cid)),
@@ -199,7 +217,10 @@ impl Sim {
                     for piece in 0..=pieces {
                         let at = delay + (begins - self.now) + took * piece / pieces;
                         let received = size / pieces as usize * piece as usize;
-                        self.post(at, Event::Part(n, message, if piece == pieces { size } else { received }));
+                        self.post(
+                            at,
+                            Event::Part(n, message, if piece == pieces { size } else { received }),
+                        );
                     }
                 }
                 let delay = delay + (self.nodes[n].busy_until - self.now);
@@ -218,7 +239,12 @@ impl Sim {
         loop {
             let next = self.queue.keys().next().map(|k| k.0);
             let deadline = self.client.next_deadline();
-            let Some(at) = next.into_iter().chain(deadline).min().filter(|at| *at <= end) else {
+            let Some(at) = next
+                .into_iter()
+                .chain(deadline)
+                .min()
+                .filter(|at| *at <= end)
+            else {
                 self.now = end;
                 return;
             };
@@ -228,7 +254,9 @@ impl Sim {
                 self.act();
                 continue;
             }
-            let Some((_, event)) = self.queue.pop_first() else { return };
+            let Some((_, event)) = self.queue.pop_first() else {
+                return;
+            };
             // Most events are parts of a message. They end no want, and a check reads all wants.
             let is_part = matches!(event, Event::Part(..));
             self.handle(event);
@@ -256,7 +284,10 @@ impl Sim {
                     _ => {
                         let asked: Vec<SizedEntry> = entries
                             .into_iter()
-                            .map(|entry| SizedEntry { entry, size: node.has.contains(&entry.cid).then_some(self.size) })
+                            .map(|entry| SizedEntry {
+                                entry,
+                                size: node.has.contains(&entry.cid).then_some(self.size),
+                            })
                             .collect();
                         node.server.wants(me, Version::V1_2, full, asked);
                         self.serve(n);
@@ -266,19 +297,28 @@ impl Sim {
             Event::Part(n, message, received) => {
                 let (id, now) = (self.nodes[n].id, self.now);
                 let (client, whole) = (&mut self.client, received == size);
-                let number = *self.coming.entry(message).or_insert_with(|| client.message_started(&id, size, now));
+                let number = *self
+                    .coming
+                    .entry(message)
+                    .or_insert_with(|| client.message_started(&id, size, now));
                 client.message_progress(&id, number, received, now);
                 if whole {
                     // The block is delivered at the same time.
                     client.message_ended(&id, number);
                 }
             }
-            Event::Presence(n, cid, have) => self.client.presence(self.nodes[n].id, &cid, have, self.now),
+            Event::Presence(n, cid, have) => {
+                self.client.presence(self.nodes[n].id, &cid, have, self.now)
+            }
             Event::Block(n, cid) => {
                 let id = self.nodes[n].id;
                 match self.client.inspect(id, &cid, size, self.now) {
                     Verdict::Wanted(wanted) => {
-                        assert_eq!(self.client.arrived(id, &[(wanted, self.size)], self.now, self.now), [true]);
+                        assert_eq!(
+                            self.client
+                                .arrived(id, &[(wanted, self.size)], self.now, self.now),
+                            [true]
+                        );
                         self.got.push((wanted, id));
                     }
                     Verdict::Late => {
@@ -294,9 +334,15 @@ impl Sim {
     /// Checks the invariants of the client.
     fn check(&self) {
         for peer in self.client.peers.values() {
-            assert_eq!(peer.inflight, peer.requests.values().map(|a| a.bytes).sum::<usize>());
+            assert_eq!(
+                peer.inflight,
+                peer.requests.values().map(|a| a.bytes).sum::<usize>()
+            );
             for cid in peer.requests.keys() {
-                assert!(self.client.wants.contains_key(cid), "a request for an unwanted block");
+                assert!(
+                    self.client.wants.contains_key(cid),
+                    "a request for an unwanted block"
+                );
             }
         }
         for (cid, want) in &self.client.wants {
@@ -313,7 +359,10 @@ impl Sim {
     }
 
     fn from(&self, n: usize) -> usize {
-        self.got.iter().filter(|(_, id)| *id == self.nodes[n].id).count()
+        self.got
+            .iter()
+            .filter(|(_, id)| *id == self.nodes[n].id)
+            .count()
     }
 }
 
@@ -328,7 +377,11 @@ fn a_known_provider_is_asked_for_blocks_directly_and_deeply() {
     sim.run(ms(5000));
     assert_eq!((sim.got.len(), sim.late, sim.unasked), (400, 0, 0));
     assert_eq!(sim.asked, [400]);
-    assert_eq!(sim.searches, [(session, cid(0))], "searched at once, and once");
+    assert_eq!(
+        sim.searches,
+        [(session, cid(0))],
+        "searched at once, and once"
+    );
     assert!(sim.reputation.score(&sim.nodes[0].id, sim.wall()).value > 0.5);
 }
 
@@ -340,7 +393,11 @@ fn want_haves_find_the_provider() {
     sim.want_all(session, 0..10);
     sim.run(ms(500));
     assert_eq!((sim.got.len(), sim.from(5)), (10, 10));
-    assert_eq!(sim.asked[..5], [0; 5], "only presence was asked of the others");
+    assert_eq!(
+        sim.asked[..5],
+        [0; 5],
+        "only presence was asked of the others"
+    );
     let report = sim.client.report(session);
     assert_eq!((report.asked, report.refused), (6, 5));
 }
@@ -380,11 +437,19 @@ fn a_stalling_provider_delays_no_fetch_and_ranks_last_in_the_next() {
 
         // After a restart only the reputation is left.
         let mut restarted = ReputationTable::new();
-        sim.reputation.take_dirty().into_iter().for_each(|(k, v)| assert!(restarted.restore(&k, &v.unwrap())));
+        sim.reputation
+            .take_dirty()
+            .into_iter()
+            .for_each(|(k, v)| assert!(restarted.restore(&k, &v.unwrap())));
         sim.reputation = restarted;
         sim.client = BitswapClient::new(ClientLimits::default());
         for node in &sim.nodes {
-            sim.client.connected(node.id, sim.reputation.score(&node.id, sim.wall()).value, true, sim.now);
+            sim.client.connected(
+                node.id,
+                sim.reputation.score(&node.id, sim.wall()).value,
+                true,
+                sim.now,
+            );
         }
         sim.asked = vec![0; 2];
         let session = sim.client.open(cid(100));
@@ -401,13 +466,19 @@ fn only_peers_that_have_delivered_are_waited_for_before_a_search() {
     let mut sim = Sim::new(&[Behavior::Honest], 1);
     let first = sim.client.open(cid(0));
     sim.want_all(first, 0..1);
-    assert!(!sim.client.may_deliver(first), "an unknown peer may never answer");
+    assert!(
+        !sim.client.may_deliver(first),
+        "an unknown peer may never answer"
+    );
     sim.run(ms(100));
     let second = sim.client.open(cid(1));
     sim.want_all(second, 1..2);
     assert!(sim.client.may_deliver(second));
     sim.run(ms(100));
-    assert!(sim.client.is_waiting(second) && !sim.client.may_deliver(second), "it has refused the block");
+    assert!(
+        sim.client.is_waiting(second) && !sim.client.may_deliver(second),
+        "it has refused the block"
+    );
 }
 
 #[test]
@@ -465,15 +536,32 @@ fn late_blocks_are_not_charged_and_unrequested_ones_are() {
     sim.want_all(session, 0..1);
     sim.client.unwant(session, &cid(0));
     sim.act();
-    assert_eq!(sim.client.inspect(peer, &cid(0), 10, sim.now), Verdict::Late);
+    assert_eq!(
+        sim.client.inspect(peer, &cid(0), 10, sim.now),
+        Verdict::Late
+    );
     assert!(sim.client.take_actions().is_empty());
-    assert_eq!(sim.client.inspect(peer, &cid(0), 10, sim.now), Verdict::Unasked, "one asking covers one copy");
-    assert_eq!(sim.client.inspect(other, &cid(0), 10, sim.now), Verdict::Unasked);
+    assert_eq!(
+        sim.client.inspect(peer, &cid(0), 10, sim.now),
+        Verdict::Unasked,
+        "one asking covers one copy"
+    );
+    assert_eq!(
+        sim.client.inspect(other, &cid(0), 10, sim.now),
+        Verdict::Unasked
+    );
     let notes = sim.client.take_actions();
-    assert_eq!(notes, [peer, other].map(|p| Action::Note(p, Observation::Unasked { bytes: 10 })));
+    assert_eq!(
+        notes,
+        [peer, other].map(|p| Action::Note(p, Observation::Unasked { bytes: 10 }))
+    );
     let twin = Cid::new_v1(Codec::DagPb.code(), *cid(5).hash());
     sim.want_all(session, 5..6);
-    assert_eq!(sim.client.inspect(peer, &twin, 10, sim.now), Verdict::Wanted(cid(5)), "the same bytes by another name");
+    assert_eq!(
+        sim.client.inspect(peer, &twin, 10, sim.now),
+        Verdict::Wanted(cid(5)),
+        "the same bytes by another name"
+    );
 }
 
 #[test]
@@ -487,7 +575,10 @@ fn a_peer_that_sends_wrong_blocks_is_charged_and_another_delivers() {
     assert_eq!(sim.from(1), 40);
     assert!(sim.unasked > 0);
     let wall = sim.wall();
-    assert!(sim.reputation.score(&sim.nodes[0].id, wall).value < sim.reputation.score(&sim.nodes[1].id, wall).value);
+    assert!(
+        sim.reputation.score(&sim.nodes[0].id, wall).value
+            < sim.reputation.score(&sim.nodes[1].id, wall).value
+    );
 }
 
 #[test]
@@ -496,7 +587,10 @@ fn a_missing_block_is_searched_with_backoff_among_more_peers() {
     let session = sim.client.open(cid(0));
     sim.want_all(session, 0..1);
     assert_eq!(sim.searches.len(), 1);
-    assert_eq!(sim.client.report(session).asked, ClientLimits::default().probe_first);
+    assert_eq!(
+        sim.client.report(session).asked,
+        ClientLimits::default().probe_first
+    );
     for _ in 0..60 {
         sim.run(ms(1000));
         for (id, _) in std::mem::take(&mut sim.searches) {
@@ -540,9 +634,15 @@ fn a_session_that_waits_for_its_turn_at_a_provider_needs_no_search_yet() {
     };
     let sessions: Vec<_> = (0..200).map(&mut open).collect();
     let (first, last) = (sessions[0], sessions[199]);
-    assert!(sim.client.may_deliver(last), "it is behind the provider's window");
+    assert!(
+        sim.client.may_deliver(last),
+        "it is behind the provider's window"
+    );
     assert_eq!(sim.client.first_block_progress(last), None);
     sim.run(ms(1_000));
-    assert!(sim.client.is_waiting(last) && sim.client.first_block_progress(last) > Some(sim.start + ms(900)));
+    assert!(
+        sim.client.is_waiting(last)
+            && sim.client.first_block_progress(last) > Some(sim.start + ms(900))
+    );
     assert_eq!(sim.client.first_block_progress(first), None);
 }

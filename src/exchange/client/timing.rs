@@ -15,26 +15,41 @@ impl BitswapClient {
     /// When [`BitswapClient::tick`] must be called next; `None` without a timer.
     pub fn next_deadline(&mut self) -> Option<Instant> {
         let limits = self.limits;
-        let peers = self.peers.values_mut().filter(|p| !p.requests.is_empty()).filter_map(|p| {
-            let pending = p.pending_since()?;
-            let step = match p.lateness {
-                Lateness::InTime => Some(Lateness::Late),
-                Lateness::Late => Some(Lateness::Stalled),
-                Lateness::Stalled => Some(Lateness::TimedOut),
-                Lateness::TimedOut => None,
-            };
-            let step = step.map(|step| p.silent_since(step, pending, &limits) + p.late_after(step, &limits));
-            let (age, queue) = (p.too_old_at(&limits), p.hedge_queue_at());
-            step.into_iter().chain(age).chain(queue).min()
-        });
+        let peers = self
+            .peers
+            .values_mut()
+            .filter(|p| !p.requests.is_empty())
+            .filter_map(|p| {
+                let pending = p.pending_since()?;
+                let step = match p.lateness {
+                    Lateness::InTime => Some(Lateness::Late),
+                    Lateness::Late => Some(Lateness::Stalled),
+                    Lateness::Stalled => Some(Lateness::TimedOut),
+                    Lateness::TimedOut => None,
+                };
+                let step = step.map(|step| {
+                    p.silent_since(step, pending, &limits) + p.late_after(step, &limits)
+                });
+                let (age, queue) = (p.too_old_at(&limits), p.hedge_queue_at());
+                step.into_iter().chain(age).chain(queue).min()
+            });
         let peers = peers.min();
-        let sessions = self.sessions.values().filter_map(|s| s.next_deadline()).min();
+        let sessions = self
+            .sessions
+            .values()
+            .filter_map(|s| s.next_deadline())
+            .min();
         peers.into_iter().chain(sessions).min()
     }
 
     /// Runs the timers that have expired at `now`.
     pub fn tick(&mut self, now: Instant) {
-        let busy: Vec<PeerId> = self.peers.iter().filter(|(_, p)| !p.requests.is_empty()).map(|(id, _)| *id).collect();
+        let busy: Vec<PeerId> = self
+            .peers
+            .iter()
+            .filter(|(_, p)| !p.requests.is_empty())
+            .map(|(id, _)| *id)
+            .collect();
         for id in busy {
             self.tick_peer(id, now);
         }
@@ -52,8 +67,12 @@ impl BitswapClient {
 
     fn tick_peer(&mut self, id: PeerId, now: Instant) {
         let limits = self.limits;
-        let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(pending) = peer.pending_since() else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
+        let Some(pending) = peer.pending_since() else {
+            return;
+        };
         let unproven = peer.is_unproven() && pending + limits.probe_wait <= now;
         let before = peer.lateness;
         let step = [Lateness::TimedOut, Lateness::Stalled, Lateness::Late]
@@ -75,14 +94,21 @@ impl BitswapClient {
             self.hedge_unproven(&id, now);
         }
         self.give_up_old(id, now);
-        if self.peers.get_mut(&id).and_then(|peer| peer.hedge_queue_at()).is_some_and(|at| at <= now) {
+        if self
+            .peers
+            .get_mut(&id)
+            .and_then(|peer| peer.hedge_queue_at())
+            .is_some_and(|at| at <= now)
+        {
             self.hedge_long_queue(&id, now);
         }
     }
 
     /// Expires all pending requests of a silent peer: it is charged, and the blocks are requested from others.
     fn give_up(&mut self, id: PeerId, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
         let pending = peer.oldest_requests(usize::MAX);
         if let (Some(bytes), [cid]) = (peer.oversized_message, &pending[..]) {
             return self.mark_oversized(id, cid, bytes, now);
@@ -93,13 +119,25 @@ impl BitswapClient {
         let lost = peer.arrivals.is_empty();
         let requests: Vec<(Cid, bool)> = pending
             .iter()
-            .map(|cid| (*cid, peer.remove_request(cid).is_some_and(|a| a.already_listed && lost)))
+            .map(|cid| {
+                (
+                    *cid,
+                    peer.remove_request(cid)
+                        .is_some_and(|a| a.already_listed && lost),
+                )
+            })
             .collect();
-        let already_listed =
-            requests.into_iter().filter_map(|(cid, already_listed)| already_listed.then_some(cid)).collect::<Vec<_>>();
+        let already_listed = requests
+            .into_iter()
+            .filter_map(|(cid, already_listed)| already_listed.then_some(cid))
+            .collect::<Vec<_>>();
         (peer.timeouts, peer.lateness) = (peer.timeouts.saturating_add(1), Lateness::InTime);
         if !std::mem::replace(&mut peer.charged, true) && peer.oversized_message.is_none() {
-            let observation = if promised { Observation::HaveWithoutDelivery } else { Observation::Timeout };
+            let observation = if promised {
+                Observation::HaveWithoutDelivery
+            } else {
+                Observation::Timeout
+            };
             self.actions.push_back(Action::Note(id, observation));
         }
         for cid in &pending {
@@ -118,7 +156,9 @@ impl BitswapClient {
     fn give_up_old(&mut self, id: PeerId, now: Instant) {
         let limits = self.limits;
         let mut old: Vec<Cid> = Vec::new();
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id) else {
+            return;
+        };
         let mut promised = false;
         while peer.too_old_at(&limits).is_some_and(|at| at <= now)
             && let Some((cid, ask)) = peer.oldest()
@@ -130,8 +170,14 @@ impl BitswapClient {
         if old.is_empty() {
             return;
         }
-        if promised && self.peers.get(&id).is_some_and(|peer| peer.oversized_message.is_none()) {
-            self.actions.push_back(Action::Note(id, Observation::HaveWithoutDelivery));
+        if promised
+            && self
+                .peers
+                .get(&id)
+                .is_some_and(|peer| peer.oversized_message.is_none())
+        {
+            self.actions
+                .push_back(Action::Note(id, Observation::HaveWithoutDelivery));
         }
         for cid in &old {
             if let Some(want) = self.wants.get_mut(cid) {

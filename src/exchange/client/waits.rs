@@ -41,39 +41,80 @@ impl BitswapClient {
     /// answer a want-have.
     pub(crate) fn may_deliver(&self, id: SessionId) -> bool {
         let is_proven = |id: &PeerId| self.peers.get(id).is_some_and(|peer| !peer.is_unproven());
-        let Some(session) = self.sessions.get(&id) else { return false };
+        let Some(session) = self.sessions.get(&id) else {
+            return false;
+        };
         session.blocked
-            || session.wants.iter().filter_map(|cid| self.wants.get(cid)).any(|want| {
-                !want.requests.is_empty() || want.sent_to.iter().any(|id| !want.refused.contains(id) && is_proven(id))
-            })
+            || session
+                .wants
+                .iter()
+                .filter_map(|cid| self.wants.get(cid))
+                .any(|want| {
+                    !want.requests.is_empty()
+                        || want
+                            .sent_to
+                            .iter()
+                            .any(|id| !want.refused.contains(id) && is_proven(id))
+                })
     }
 
     /// When the session's first block last came closer; `None` once it has a block.
     pub(crate) fn first_block_progress(&self, id: SessionId) -> Option<Instant> {
-        let session = self.sessions.get(&id).filter(|session| session.last_block.is_none())?;
-        session.wants.iter().filter_map(|cid| self.last_progress(id, cid)).max()
+        let session = self
+            .sessions
+            .get(&id)
+            .filter(|session| session.last_block.is_none())?;
+        session
+            .wants
+            .iter()
+            .filter_map(|cid| self.last_progress(id, cid))
+            .max()
     }
 
     /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
     /// answered a request. Peers that have refused or skipped requests do not count, since they may never send it.
     pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {
         let (session, want) = (self.sessions.get(&id)?, self.wants.get(cid)?);
-        let full = session.partners.iter().map(|partner| &partner.peer).filter(|_| session.blocked);
-        let willing = |id: &&PeerId| !session.refused.contains(id) && want.timeouts.iter().all(|(peer, _)| peer != *id);
+        let full = session
+            .partners
+            .iter()
+            .map(|partner| &partner.peer)
+            .filter(|_| session.blocked);
+        let willing = |id: &&PeerId| {
+            !session.refused.contains(id) && want.timeouts.iter().all(|(peer, _)| peer != *id)
+        };
         // The response to a want-have comes after those to older requests.
         let is_behind = |id: &&PeerId| {
-            self.peers.get(id).is_some_and(|peer| peer.requests.values().any(|request| request.at < want.since))
+            self.peers.get(id).is_some_and(|peer| {
+                peer.requests
+                    .values()
+                    .any(|request| request.at < want.since)
+            })
         };
-        let peers = want.requests.iter().chain(full).chain(want.sent_to.iter().filter(is_behind)).filter(willing);
-        peers.filter_map(|id| self.peers.get(id)?.last_progress).chain(session.last_block).max()
+        let peers = want
+            .requests
+            .iter()
+            .chain(full)
+            .chain(want.sent_to.iter().filter(is_behind))
+            .filter(willing);
+        peers
+            .filter_map(|id| self.peers.get(id)?.last_progress)
+            .chain(session.last_block)
+            .max()
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize, now: Instant) -> Vec<SessionWait> {
-        let wanted = self.sessions.values().filter(|s| request.is_none() || s.request.as_deref() == request);
+        let wanted = self
+            .sessions
+            .values()
+            .filter(|s| request.is_none() || s.request.as_deref() == request);
         let mut waits: Vec<SessionWait> = wanted
             .filter_map(|session| {
-                let wants = session.wants.iter().filter_map(|cid| Some((cid, self.wants.get(cid)?)));
+                let wants = session
+                    .wants
+                    .iter()
+                    .filter_map(|cid| Some((cid, self.wants.get(cid)?)));
                 let (cid, want) = wants.min_by_key(|(_, want)| want.since)?;
                 let coming = want.requests.iter().filter_map(|id| self.peers.get(id));
                 Some(SessionWait {

@@ -34,7 +34,8 @@ pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
             Some(()) = dials.next() => {}
         }
         // Providers in backoff, and those without addresses, have most likely left.
-        let doubt = |record: &PeerRecord| (!inner.routing.usable(&record.peer), record.addrs.is_empty());
+        let doubt =
+            |record: &PeerRecord| (!inner.routing.usable(&record.peer), record.addrs.is_empty());
         while dials.len() < DIALS
             && let Some(best) = (0..waiting.len()).min_by_key(|at| doubt(&waiting[*at]))
         {
@@ -45,17 +46,32 @@ pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
 }
 
 /// Adds a provider's HTTP addresses; returns whether it is to be dialled too.
-fn admit(inner: &Arc<Inner>, session: SessionId, record: &PeerRecord, dialled: &mut HashSet<PeerId>) -> bool {
-    if record.peer == inner.net.local_peer() || inner.routing.score(&record.peer).banned_until_ms.is_some() {
+fn admit(
+    inner: &Arc<Inner>,
+    session: SessionId,
+    record: &PeerRecord,
+    dialled: &mut HashSet<PeerId>,
+) -> bool {
+    if record.peer == inner.net.local_peer()
+        || inner.routing.score(&record.peer).banned_until_ms.is_some()
+    {
         return false;
     }
     inner.fetching().client.router_named(session, record.peer);
-    let urls = if record.may_speak_http() { inner.add_http_provider(session, &record.addrs) } else { 0 };
+    let urls = if record.may_speak_http() {
+        inner.add_http_provider(session, &record.addrs)
+    } else {
+        0
+    };
     let has_only_urls = urls > 0 && urls == record.addrs.len();
     record.may_speak_bitswap() && !has_only_urls && dialled.insert(record.peer)
 }
 
-async fn connect(inner: &Arc<Inner>, session: SessionId, PeerRecord { peer, addrs, .. }: PeerRecord) {
+async fn connect(
+    inner: &Arc<Inner>,
+    session: SessionId,
+    PeerRecord { peer, addrs, .. }: PeerRecord,
+) {
     let is_reached = !addrs.is_empty() && inner.net.peers().connect_peer(peer, addrs).await.is_ok();
     if !is_reached && let Err(error) = inner.http.routing.connect(peer).await {
         tracing::debug!(%peer, %error, "a router's provider could not be reached");

@@ -57,8 +57,14 @@ impl Source {
 
 impl Sources {
     pub(super) fn new(routing: HttpRouting) -> Sources {
-        let [probes, downloads] = [PROVIDER_PROBES, PROVIDER_DOWNLOADS].map(|limit| Arc::new(Semaphore::new(limit)));
-        Sources { routing, active: Mutex::default(), probes, downloads }
+        let [probes, downloads] =
+            [PROVIDER_PROBES, PROVIDER_DOWNLOADS].map(|limit| Arc::new(Semaphore::new(limit)));
+        Sources {
+            routing,
+            active: Mutex::default(),
+            probes,
+            downloads,
+        }
     }
 
     fn active(&self) -> MutexGuard<'_, HashMap<PeerId, Arc<Source>>> {
@@ -80,10 +86,18 @@ impl Inner {
         if !routers && !gateways {
             return;
         }
-        for (session, fallback, cid) in self.with_client(|client, now| client.due_fallbacks(routers, gateways, now)) {
+        for (session, fallback, cid) in
+            self.with_client(|client, now| client.due_fallbacks(routers, gateways, now))
+        {
             match fallback {
-                Fallback::Routers => drop(self.tasks.spawn("ask routers", lookup::run(self.clone(), session, cid))),
-                Fallback::Gateways => options.gateways.iter().for_each(|url| self.add_source(session, url, true)),
+                Fallback::Routers => drop(
+                    self.tasks
+                        .spawn("ask routers", lookup::run(self.clone(), session, cid)),
+                ),
+                Fallback::Gateways => options
+                    .gateways
+                    .iter()
+                    .for_each(|url| self.add_source(session, url, true)),
             }
         }
     }
@@ -97,7 +111,10 @@ impl Inner {
 
     /// Returns how many of the addresses are those of HTTPS.
     fn add_http_provider(self: &Arc<Self>, session: SessionId, addrs: &[Multiaddr]) -> usize {
-        let urls: Vec<_> = addrs.iter().filter_map(|address| self.http.routing.provider_at(address)).collect();
+        let urls: Vec<_> = addrs
+            .iter()
+            .filter_map(|address| self.http.routing.provider_at(address))
+            .collect();
         for url in urls.iter().take(URLS_PER_PROVIDER) {
             self.add_source(session, url, false);
         }
@@ -113,10 +130,17 @@ impl Inner {
         }
         if is_new {
             let status = Mutex::new("it has not answered".into());
-            let source = Arc::new(Source { endpoint: endpoint.clone(), wake: Notify::new(), status });
+            let source = Arc::new(Source {
+                endpoint: endpoint.clone(),
+                wake: Notify::new(),
+                status,
+            });
             active.insert(id, source.clone());
-            self.fetching().client.connected(id, score, usable, time::now());
-            self.tasks.spawn("http source", source::run(self.clone(), source));
+            self.fetching()
+                .client
+                .connected(id, score, usable, time::now());
+            self.tasks
+                .spawn("http source", source::run(self.clone(), source));
         }
         drop(active);
         self.with_client(|client, _| {
@@ -140,10 +164,17 @@ impl Inner {
     pub(super) fn sources_tried(&self, session: SessionId) -> Vec<String> {
         let ids = self.fetching().client.sources(session);
         let active = self.http.active();
-        let describe = |source: &Arc<Source>| match self.routing.score(&source.endpoint.id()).banned_until_ms {
+        let describe = |source: &Arc<Source>| match self
+            .routing
+            .score(&source.endpoint.id())
+            .banned_until_ms
+        {
             Some(_) => format!("{} (it is banned)", source.endpoint.origin()),
             None => format!("{} ({})", source.endpoint.origin(), source.status()),
         };
-        ids.iter().filter_map(|id| active.get(id)).map(describe).collect()
+        ids.iter()
+            .filter_map(|id| active.get(id))
+            .map(describe)
+            .collect()
     }
 }

@@ -11,7 +11,10 @@ const MAX_GAP: Duration = Duration::from_secs(2);
 const GAP_DECAY: f64 = 0.9;
 /// Timers cannot keep a shorter gap.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
-const PAUSE: Backoff = Backoff { base: Duration::from_millis(100), max: Duration::from_secs(10) };
+const PAUSE: Backoff = Backoff {
+    base: Duration::from_millis(100),
+    max: Duration::from_secs(10),
+};
 /// After so many refusals in a row, a source is down rather than busy.
 const MAX_REFUSALS: u32 = 6;
 
@@ -27,7 +30,9 @@ pub(super) struct Pace {
 impl Pace {
     /// How long the next request has to wait, if at all.
     pub fn wait(&self, now: Instant) -> Option<Duration> {
-        self.next_start.filter(|next| *next > now).map(|next| next - now)
+        self.next_start
+            .filter(|next| *next > now)
+            .map(|next| next - now)
     }
 
     pub fn started(&mut self, now: Instant) {

@@ -34,24 +34,54 @@ pub(super) enum Answer {
 }
 
 /// A permit of a limit that providers share, and from which the operator's gateways are exempt.
-async fn permit(inner: &Inner, source: &Endpoint, limit: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    if inner.http.routing.is_gateway(source) { None } else { limit.clone().acquire_owned().await.ok() }
+async fn permit(
+    inner: &Inner,
+    source: &Endpoint,
+    limit: &Arc<Semaphore>,
+) -> Option<OwnedSemaphorePermit> {
+    if inner.http.routing.is_gateway(source) {
+        None
+    } else {
+        limit.clone().acquire_owned().await.ok()
+    }
 }
 
 pub(super) async fn probe(inner: &Inner, source: &Endpoint, cid: Cid) -> Result<Answer, Failure> {
     let _permit = permit(inner, source, &inner.http.probes).await;
     let began = time::now();
-    match timeout(SILENCE, inner.http.routing.block(source, Method::HEAD, &cid)).await {
-        Ok(response) => Ok(if response?.is_some() { Answer::Have } else { Answer::DontHave }),
+    match timeout(
+        SILENCE,
+        inner.http.routing.block(source, Method::HEAD, &cid),
+    )
+    .await
+    {
+        Ok(response) => Ok(if response?.is_some() {
+            Answer::Have
+        } else {
+            Answer::DontHave
+        }),
         // It still searches for this block, which is no reason to end its other requests.
-        Err(_) if inner.fetching().client.has_answered_since(&source.id(), began) => Ok(Answer::DontHave),
+        Err(_)
+            if inner
+                .fetching()
+                .client
+                .has_answered_since(&source.id(), began) =>
+        {
+            Ok(Answer::DontHave)
+        }
         Err(silent) => Err(silent.into()),
     }
 }
 
-pub(super) async fn download(inner: &Arc<Inner>, source: &Endpoint, cid: Cid) -> Result<Answer, Failure> {
+pub(super) async fn download(
+    inner: &Arc<Inner>,
+    source: &Endpoint,
+    cid: Cid,
+) -> Result<Answer, Failure> {
     let permit = permit(inner, source, &inner.http.downloads).await;
-    let Some(response) = timeout(SILENCE, inner.http.routing.block(source, Method::GET, &cid)).await?? else {
+    let Some(response) =
+        timeout(SILENCE, inner.http.routing.block(source, Method::GET, &cid)).await??
+    else {
         return Ok(Answer::DontHave);
     };
     let (id, mismatch) = (source.id(), cause_of_mismatch(&response));
@@ -90,8 +120,12 @@ async fn read(inner: &Arc<Inner>, id: PeerId, body: Body) -> Result<Vec<u8>, Fai
     if length > Some(MAX_BLOCK_BYTES) {
         return Err(Failure::TOO_LONG);
     }
-    let (mut pieces, mut data) = (body.into_data_stream(), Vec::with_capacity(length.unwrap_or(0)));
-    let (mut rate, mut left, mut arrival) = (inner.net.streams().download_rate(id), BLOCK_TIMEOUT, None);
+    let (mut pieces, mut data) = (
+        body.into_data_stream(),
+        Vec::with_capacity(length.unwrap_or(0)),
+    );
+    let (mut rate, mut left, mut arrival) =
+        (inner.net.streams().download_rate(id), BLOCK_TIMEOUT, None);
     loop {
         let began = time::now();
         let piece = match timeout(STEADY, pieces.next()).await {
@@ -101,12 +135,18 @@ async fn read(inner: &Arc<Inner>, id: PeerId, body: Body) -> Result<Vec<u8>, Fai
                 timeout(SILENCE, pieces.next()).await?
             }
         };
-        left = left.checked_sub(began.elapsed()).ok_or(Failure::Malformed("too slow"))?;
-        let Some(piece) = piece.transpose().map_err(|_| Failure::CUT_OFF)? else { return Ok(data) };
+        left = left
+            .checked_sub(began.elapsed())
+            .ok_or(Failure::Malformed("too slow"))?;
+        let Some(piece) = piece.transpose().map_err(|_| Failure::CUT_OFF)? else {
+            return Ok(data);
+        };
         if data.len() + piece.len() > MAX_BLOCK_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        let arrival = arrival.get_or_insert_with(|| ReceiveGuard::begin(inner, id, length.unwrap_or(MAX_BLOCK_BYTES)));
+        let arrival = arrival.get_or_insert_with(|| {
+            ReceiveGuard::begin(inner, id, length.unwrap_or(MAX_BLOCK_BYTES))
+        });
         let mut rest = &piece[..];
         while !rest.is_empty() {
             let (passed, later) = rest.split_at(rate.download(rest.len()).await);

@@ -41,8 +41,18 @@ pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
         }
         inner.routing.note(id, failure.observation());
         inner.with_client(|client, now| client.disconnected(&id, now));
-        let backoff_ms = inner.routing.score(&id).retry_at_ms.unwrap_or(0).saturating_sub(time::unix_ms());
-        tokio::time::sleep(Duration::from_millis(backoff_ms).clamp(PAUSE.0, PAUSE.1).max(failure.retry_after())).await;
+        let backoff_ms = inner
+            .routing
+            .score(&id)
+            .retry_at_ms
+            .unwrap_or(0)
+            .saturating_sub(time::unix_ms());
+        tokio::time::sleep(
+            Duration::from_millis(backoff_ms)
+                .clamp(PAUSE.0, PAUSE.1)
+                .max(failure.retry_after()),
+        )
+        .await;
         inner.joined(id);
     }
 }
@@ -69,7 +79,9 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
         let now = time::now();
         while pace.wait(now).is_none() {
             let may_download = downloads.may_start(DOWNLOADS);
-            if probes.may_start(PROBES) && (!may_download || probes.last_start < downloads.last_start) {
+            if probes.may_start(PROBES)
+                && (!may_download || probes.last_start < downloads.last_start)
+            {
                 probes.start(now, |cid| request::probe(inner, endpoint, cid).boxed());
             } else if may_download {
                 downloads.start(now, |cid| request::download(inner, endpoint, cid).boxed());
@@ -88,7 +100,14 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
             ended = probes.next() => (WantKind::Have, ended),
             ended = downloads.next() => (WantKind::Block, ended),
         };
-        let Some(Ended { cid, began, outcome }) = ended else { continue };
+        let Some(Ended {
+            cid,
+            began,
+            outcome,
+        }) = ended
+        else {
+            continue;
+        };
 
         *source.status() = match &outcome {
             Ok(Answer::DontHave) => "it does not have it".into(),
@@ -106,7 +125,11 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
                 if downloads.running.is_empty() && (!failure.is_busy() || pace.refuses_all()) {
                     return Err(failure);
                 }
-                let requests = if kind == WantKind::Block { &mut downloads } else { &mut probes };
+                let requests = if kind == WantKind::Block {
+                    &mut downloads
+                } else {
+                    &mut probes
+                };
                 requests.repeat(cid);
                 continue;
             }
@@ -114,7 +137,9 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
 
         pace.answered(began);
         if answer != Answer::Delivered {
-            inner.with_client(|client, now| client.source_presence(id, &cid, answer == Answer::Have, now));
+            inner.with_client(|client, now| {
+                client.source_presence(id, &cid, answer == Answer::Have, now)
+            });
         }
     }
 }
@@ -164,8 +189,18 @@ impl<'a> Requests<'a> {
     }
 
     fn start(&mut self, began: Instant, request: impl FnOnce(Cid) -> BoxFuture<'a, Outcome>) {
-        let Some(cid) = self.queue.pop_front() else { return };
-        let (running, handle) = abortable(request(cid).map(move |outcome| Ended { cid, began, outcome }).boxed());
+        let Some(cid) = self.queue.pop_front() else {
+            return;
+        };
+        let (running, handle) = abortable(
+            request(cid)
+                .map(move |outcome| Ended {
+                    cid,
+                    began,
+                    outcome,
+                })
+                .boxed(),
+        );
         self.wanted.insert(cid, Some(handle));
         self.running.push(running);
         self.last_start = Some(began);
@@ -173,7 +208,9 @@ impl<'a> Requests<'a> {
 
     /// Waits until a request ends; `None` for a cancelled one.
     async fn next(&mut self) -> Option<Ended> {
-        let Some(ended) = self.running.next().await else { return std::future::pending().await };
+        let Some(ended) = self.running.next().await else {
+            return std::future::pending().await;
+        };
         let ended = ended.ok()?;
         self.wanted.remove(&ended.cid);
         Some(ended)

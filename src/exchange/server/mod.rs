@@ -132,7 +132,10 @@ impl Ledger {
     /// Whether the next response fits into the peer's `share` of outstanding bytes. A peer without any gets a response
     /// of any size, or of up to `reserve` bytes when no share is left.
     fn has_capacity(&self, share: usize, reserve: usize) -> bool {
-        let next = self.queue.first_key_value().map_or(0, |(_, queued)| queued.bytes);
+        let next = self
+            .queue
+            .first_key_value()
+            .map_or(0, |(_, queued)| queued.bytes);
         match self.outstanding {
             0 => share > 0 || next <= reserve,
             outstanding => outstanding + next <= share,
@@ -188,7 +191,10 @@ impl BitswapServer {
 
     /// The blocks that `peer` wants.
     pub fn wantlist(&self, peer: &PeerId) -> Vec<Cid> {
-        self.peers.get(peer).map(|l| l.wants.keys().copied().collect()).unwrap_or_default()
+        self.peers
+            .get(peer)
+            .map(|l| l.wants.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     /// All peers that have sent a wantlist.
@@ -198,11 +204,20 @@ impl BitswapServer {
 
     /// The missing blocks that `peer` wants.
     pub fn missing(&self, peer: &PeerId) -> Vec<Cid> {
-        self.peers.get(peer).map(|l| l.missing.values().copied().collect()).unwrap_or_default()
+        self.peers
+            .get(peer)
+            .map(|l| l.missing.values().copied().collect())
+            .unwrap_or_default()
     }
 
     /// Adds a wantlist of `peer`, sent in protocol `version`; a `full` one replaces the earlier.
-    pub fn wants(&mut self, peer: PeerId, version: Version, full: bool, asked: impl IntoIterator<Item = SizedEntry>) {
+    pub fn wants(
+        &mut self,
+        peer: PeerId,
+        version: Version,
+        full: bool,
+        asked: impl IntoIterator<Item = SizedEntry>,
+    ) {
         let clock = self.clock;
         let ledger = self.peers.entry(peer).or_insert_with(|| Ledger {
             version,
@@ -219,7 +234,10 @@ impl BitswapServer {
         ledger.version = version;
         if full {
             let all: Vec<Cid> = ledger.wants.keys().copied().collect();
-            ledger.sending.values_mut().for_each(|sending| sending.requested_again = false);
+            ledger
+                .sending
+                .values_mut()
+                .for_each(|sending| sending.requested_again = false);
             for cid in all {
                 self.forget(&peer, &cid);
             }
@@ -236,15 +254,22 @@ impl BitswapServer {
 
     /// Whether a block is in an outstanding reply to the peer; records whether it is requested again.
     fn sending(&mut self, peer: &PeerId, cid: &Cid, requested_again: bool) -> bool {
-        let sending = self.peers.get_mut(peer).and_then(|ledger| ledger.sending.get_mut(cid));
-        sending.map(|sending| sending.requested_again = requested_again).is_some()
+        let sending = self
+            .peers
+            .get_mut(peer)
+            .and_then(|ledger| ledger.sending.get_mut(cid));
+        sending
+            .map(|sending| sending.requested_again = requested_again)
+            .is_some()
     }
 
     fn want(&mut self, peer: PeerId, entry: WantlistEntry, size: Option<u32>) {
         if entry.kind == WantKind::Block && self.sending(&peer, &entry.cid, true) {
             return;
         }
-        let Some(ledger) = self.peers.get(&peer) else { return };
+        let Some(ledger) = self.peers.get(&peer) else {
+            return;
+        };
         let mut kind = entry.kind;
         if let Some(old) = ledger.wants.get(&entry.cid) {
             if old.kind == WantKind::Block {
@@ -258,10 +283,18 @@ impl BitswapServer {
         }
         self.seq += 1;
         let seq = self.seq;
-        let Some(ledger) = self.peers.get_mut(&peer) else { return };
+        let Some(ledger) = self.peers.get_mut(&peer) else {
+            return;
+        };
         let send_dont_have = entry.send_dont_have && ledger.version.has_presences();
-        let want =
-            Want { kind, priority: entry.priority, send_dont_have, seq, queue_key: None, missing: size.is_none() };
+        let want = Want {
+            kind,
+            priority: entry.priority,
+            send_dont_have,
+            seq,
+            queue_key: None,
+            missing: size.is_none(),
+        };
         ledger.wants.insert(entry.cid, want);
         match size {
             Some(size) => self.enqueue_found(peer, entry.cid, size),
@@ -280,11 +313,16 @@ impl BitswapServer {
 
     /// Frees a slot for a want of `priority`: evicts one for a missing block, else one of lower priority.
     fn evict_for(&mut self, peer: &PeerId, priority: i32) -> bool {
-        let Some(ledger) = self.peers.get(peer) else { return false };
+        let Some(ledger) = self.peers.get(peer) else {
+            return false;
+        };
         if ledger.wants.len() < self.limits.wants_per_peer {
             return true;
         }
-        let victim = match (ledger.missing.values().next(), ledger.queue.last_key_value()) {
+        let victim = match (
+            ledger.missing.values().next(),
+            ledger.queue.last_key_value(),
+        ) {
             (Some(cid), _) => *cid,
             (None, Some((queue_key, queued))) if queue_key.0.0 < priority => queued.cid,
             _ => return false,
@@ -294,9 +332,14 @@ impl BitswapServer {
     }
 
     fn enqueue_found(&mut self, peer: PeerId, cid: Cid, size: u32) {
-        let Some(ledger) = self.peers.get(&peer) else { return };
-        let Some(want) = ledger.wants.get(&cid) else { return };
-        let (response, bytes) = if want.kind == WantKind::Block || size <= self.limits.inline_bytes {
+        let Some(ledger) = self.peers.get(&peer) else {
+            return;
+        };
+        let Some(want) = ledger.wants.get(&cid) else {
+            return;
+        };
+        let (response, bytes) = if want.kind == WantKind::Block || size <= self.limits.inline_bytes
+        {
             (ResponseKind::Block, size as usize + BLOCK_OVERHEAD)
         } else {
             (ResponseKind::Have, BLOCK_OVERHEAD)
@@ -306,8 +349,12 @@ impl BitswapServer {
 
     fn enqueue(&mut self, peer: PeerId, cid: Cid, response: ResponseKind, bytes: usize) {
         let clock = self.clock;
-        let Some(ledger) = self.peers.get_mut(&peer) else { return };
-        let Some(want) = ledger.wants.get_mut(&cid) else { return };
+        let Some(ledger) = self.peers.get_mut(&peer) else {
+            return;
+        };
+        let Some(want) = ledger.wants.get_mut(&cid) else {
+            return;
+        };
         let queue_key = (Reverse(want.priority), want.seq);
         want.queue_key = Some(queue_key);
         if ledger.queue.is_empty() {
@@ -316,18 +363,31 @@ impl BitswapServer {
             self.active.insert(peer);
         }
         ledger.queued_bytes += bytes;
-        if let Some(old) =
-            ledger.queue.insert(queue_key, QueuedResponse { cid, response, bytes, send_dont_have: want.send_dont_have })
-        {
+        if let Some(old) = ledger.queue.insert(
+            queue_key,
+            QueuedResponse {
+                cid,
+                response,
+                bytes,
+                send_dont_have: want.send_dont_have,
+            },
+        ) {
             ledger.queued_bytes -= old.bytes;
         }
     }
 
     /// Removes a want and its queued response.
     fn forget(&mut self, peer: &PeerId, cid: &Cid) {
-        let Some(ledger) = self.peers.get_mut(peer) else { return };
-        let Some(want) = ledger.wants.remove(cid) else { return };
-        if let Some(queued) = want.queue_key.and_then(|queue_key| ledger.queue.remove(&queue_key)) {
+        let Some(ledger) = self.peers.get_mut(peer) else {
+            return;
+        };
+        let Some(want) = ledger.wants.remove(cid) else {
+            return;
+        };
+        if let Some(queued) = want
+            .queue_key
+            .and_then(|queue_key| ledger.queue.remove(&queue_key))
+        {
             ledger.queued_bytes -= queued.bytes;
         }
         if ledger.queue.is_empty() {
@@ -350,10 +410,16 @@ impl BitswapServer {
 
     /// Queues a newly stored block for the peers that want its multihash, under any CID. True when there are any.
     pub fn came(&mut self, cid: &Cid, size: u32) -> bool {
-        let Some(waiting) = self.waiting.remove(cid.hash()) else { return false };
+        let Some(waiting) = self.waiting.remove(cid.hash()) else {
+            return false;
+        };
         for (peer, cid) in waiting {
-            let Some(ledger) = self.peers.get_mut(&peer) else { continue };
-            let Some(want) = ledger.wants.get_mut(&cid) else { continue };
+            let Some(ledger) = self.peers.get_mut(&peer) else {
+                continue;
+            };
+            let Some(want) = ledger.wants.get_mut(&cid) else {
+                continue;
+            };
             want.missing = false;
             ledger.missing.remove(&(want.priority, want.seq));
             self.enqueue_found(peer, cid, size);
@@ -369,8 +435,13 @@ impl BitswapServer {
     /// The next reply: for the least served peer among those within their limits.
     pub fn pop(&mut self) -> Option<ReplyJob> {
         // A peer may use an eighth of the free bytes, so that many slow readers leave some for others.
-        let share = (self.limits.total_bytes.saturating_sub(self.outstanding) / 8).min(self.limits.peer_bytes);
-        let reserve = if self.outstanding < self.limits.total_bytes + RESERVE.0 { RESERVE.1 } else { 0 };
+        let share = (self.limits.total_bytes.saturating_sub(self.outstanding) / 8)
+            .min(self.limits.peer_bytes);
+        let reserve = if self.outstanding < self.limits.total_bytes + RESERVE.0 {
+            RESERVE.1
+        } else {
+            0
+        };
         let peer = self
             .active
             .iter()
@@ -379,8 +450,17 @@ impl BitswapServer {
             .min_by_key(|(l, p)| (l.served, **p))
             .map(|(_, p)| *p)?;
         let ledger = self.peers.get_mut(&peer)?;
-        let mut job = ReplyJob { peer, blocks: Vec::new(), presences: Vec::new(), bytes: 0, pending_bytes: 0 };
-        let mut full = self.limits.reply_bytes.min(share.saturating_sub(ledger.outstanding));
+        let mut job = ReplyJob {
+            peer,
+            blocks: Vec::new(),
+            presences: Vec::new(),
+            bytes: 0,
+            pending_bytes: 0,
+        };
+        let mut full = self
+            .limits
+            .reply_bytes
+            .min(share.saturating_sub(ledger.outstanding));
         if ledger.queued_bytes <= SHORT_QUEUE_BYTES {
             full = full.min(SMALL_REPLY_BYTES);
         }
@@ -406,8 +486,13 @@ impl BitswapServer {
             {
                 let Want { kind, priority, .. } = want;
                 let size = (queued.bytes - BLOCK_OVERHEAD) as u32;
-                let sending =
-                    Sending { kind, priority, send_dont_have: queued.send_dont_have, size, requested_again: false };
+                let sending = Sending {
+                    kind,
+                    priority,
+                    send_dont_have: queued.send_dont_have,
+                    size,
+                    requested_again: false,
+                };
                 ledger.sending.insert(queued.cid, sending);
             }
         }
@@ -418,7 +503,9 @@ impl BitswapServer {
         ledger.served += job.bytes as u64;
         ledger.outstanding += job.bytes;
         ledger.jobs += 1;
-        ledger.popped.push_back((job.bytes, job.blocks.iter().map(|(cid, _)| *cid).collect()));
+        ledger
+            .popped
+            .push_back((job.bytes, job.blocks.iter().map(|(cid, _)| *cid).collect()));
         self.outstanding += job.bytes;
         job.pending_bytes = i32::try_from(ledger.queued_bytes).unwrap_or(i32::MAX);
         Some(job)
@@ -432,29 +519,70 @@ impl BitswapServer {
     /// Reports a popped reply of `bytes` as failed: those of its blocks that were requested again are queued.
     pub fn failed(&mut self, peer: &PeerId, bytes: usize) {
         for (cid, sending) in self.give_back(peer, bytes) {
-            let Sending { kind, priority, send_dont_have, size, requested_again } = sending;
+            let Sending {
+                kind,
+                priority,
+                send_dont_have,
+                size,
+                requested_again,
+            } = sending;
             if requested_again {
-                self.want(*peer, WantlistEntry { cid, priority, kind, cancel: false, send_dont_have }, Some(size));
+                self.want(
+                    *peer,
+                    WantlistEntry {
+                        cid,
+                        priority,
+                        kind,
+                        cancel: false,
+                        send_dont_have,
+                    },
+                    Some(size),
+                );
             }
         }
     }
 
     fn give_back(&mut self, peer: &PeerId, bytes: usize) -> Vec<(Cid, Sending)> {
         self.outstanding = self.outstanding.saturating_sub(bytes);
-        let Some(ledger) = self.peers.get_mut(peer) else { return Vec::new() };
+        let Some(ledger) = self.peers.get_mut(peer) else {
+            return Vec::new();
+        };
         ledger.outstanding = ledger.outstanding.saturating_sub(bytes);
         ledger.jobs = ledger.jobs.saturating_sub(1);
-        let job = ledger.popped.iter().position(|(popped, _)| *popped == bytes);
-        let blocks = job.and_then(|job| ledger.popped.remove(job)).map(|(_, blocks)| blocks).unwrap_or_default();
-        blocks.into_iter().filter_map(|cid| Some((cid, ledger.sending.remove(&cid)?))).collect()
+        let job = ledger
+            .popped
+            .iter()
+            .position(|(popped, _)| *popped == bytes);
+        let blocks = job
+            .and_then(|job| ledger.popped.remove(job))
+            .map(|(_, blocks)| blocks)
+            .unwrap_or_default();
+        blocks
+            .into_iter()
+            .filter_map(|cid| Some((cid, ledger.sending.remove(&cid)?)))
+            .collect()
     }
 
     /// A block of a popped reply was removed from the store before it was read, and the peer gets a DONT_HAVE: the want
     /// becomes one for a missing block.
     pub fn vanished(&mut self, peer: &PeerId, cid: &Cid) {
-        let Some(ledger) = self.peers.get_mut(peer) else { return };
-        let Some(Sending { kind, priority, .. }) = ledger.sending.remove(cid) else { return };
-        self.want(*peer, WantlistEntry { cid: *cid, priority, kind, cancel: false, send_dont_have: false }, None);
+        let Some(ledger) = self.peers.get_mut(peer) else {
+            return;
+        };
+        let Some(Sending { kind, priority, .. }) = ledger.sending.remove(cid) else {
+            return;
+        };
+        self.want(
+            *peer,
+            WantlistEntry {
+                cid: *cid,
+                priority,
+                kind,
+                cancel: false,
+                send_dont_have: false,
+            },
+            None,
+        );
     }
 
     /// Whether outstanding replies exceed their memory limit, so that writes need shorter timeouts.
@@ -464,7 +592,9 @@ impl BitswapServer {
 
     /// Removes a disconnected peer. Its popped replies are still reported with [`BitswapServer::sent`].
     pub fn gone(&mut self, peer: &PeerId) {
-        let Some(ledger) = self.peers.remove(peer) else { return };
+        let Some(ledger) = self.peers.remove(peer) else {
+            return;
+        };
         self.active.remove(peer);
         for cid in ledger.missing.values() {
             self.unwait(peer, cid);

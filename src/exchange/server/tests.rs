@@ -6,11 +6,22 @@ use super::*;
 use crate::base::{Block, Codec, Hash};
 
 fn cid(n: u32) -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap().cid()
+    *Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec())
+        .unwrap()
+        .cid()
 }
 
 fn ask(n: u32, kind: WantKind, size: Option<u32>) -> SizedEntry {
-    SizedEntry { entry: WantlistEntry { cid: cid(n), priority: 1, kind, cancel: false, send_dont_have: true }, size }
+    SizedEntry {
+        entry: WantlistEntry {
+            cid: cid(n),
+            priority: 1,
+            kind,
+            cancel: false,
+            send_dont_have: true,
+        },
+        size,
+    }
 }
 
 fn block(n: u32, size: u32) -> SizedEntry {
@@ -39,12 +50,18 @@ fn blocks_presences_and_small_blocks_instead_of_haves() {
     );
     let job = s.pop().unwrap();
     assert_eq!(job.blocks, [(cid(1), true), (cid(2), true)]);
-    assert_eq!(job.presences, [(cid(3), true), (cid(4), false), (cid(5), false)]);
+    assert_eq!(
+        job.presences,
+        [(cid(3), true), (cid(4), false), (cid(5), false)]
+    );
     assert_eq!(s.pop(), None);
     assert_eq!(s.wants_of(&peer), 2, "the missing ones stay");
     assert!(s.came(&cid(4), 10) && s.came(&cid(5), 5000));
     let job = s.pop().unwrap();
-    assert_eq!((job.blocks, job.presences), (vec![(cid(4), true)], vec![(cid(5), true)]));
+    assert_eq!(
+        (job.blocks, job.presences),
+        (vec![(cid(4), true)], vec![(cid(5), true)])
+    );
     assert!(!s.is_awaited() && s.wants_of(&peer) == 0);
 }
 
@@ -52,8 +69,15 @@ fn blocks_presences_and_small_blocks_instead_of_haves() {
 fn a_short_queue_leaves_in_small_replies_and_a_long_one_in_one() {
     for (wanted, expected) in [(32, &[7, 7, 7, 7, 4][..]), (500, &[500])] {
         let mut s = server();
-        s.wants(PeerId::random(), Version::V1_2, false, (0..wanted).map(|n| block(n, 1024)));
-        let replies: Vec<usize> = std::iter::from_fn(|| s.pop()).map(|job| job.blocks.len()).collect();
+        s.wants(
+            PeerId::random(),
+            Version::V1_2,
+            false,
+            (0..wanted).map(|n| block(n, 1024)),
+        );
+        let replies: Vec<usize> = std::iter::from_fn(|| s.pop())
+            .map(|job| job.blocks.len())
+            .collect();
         assert_eq!(replies, expected);
     }
 }
@@ -61,7 +85,12 @@ fn a_short_queue_leaves_in_small_replies_and_a_long_one_in_one() {
 #[test]
 fn peers_before_1_2_get_no_presences() {
     let mut s = server();
-    s.wants(PeerId::random(), Version::V1_1, false, [ask(1, WantKind::Block, None)]);
+    s.wants(
+        PeerId::random(),
+        Version::V1_1,
+        false,
+        [ask(1, WantKind::Block, None)],
+    );
     assert_eq!(s.pop(), None);
     assert!(s.came(&cid(1), 10));
     assert_eq!(s.pop().unwrap().blocks, [(cid(1), false)]);
@@ -71,18 +100,62 @@ fn peers_before_1_2_get_no_presences() {
 fn cancels_upgrades_and_full_lists() {
     let mut s = server();
     let peer = PeerId::random();
-    s.wants(peer, Version::V1_2, false, [block(1, 10), block(2, 10), ask(3, WantKind::Have, Some(5000))]);
-    let cancel = WantlistEntry { cancel: true, ..block(1, 0).entry };
-    s.wants(peer, Version::V1_2, false, [SizedEntry { entry: cancel, size: None }, block(3, 5000)]);
-    s.wants(peer, Version::V1_2, false, [ask(3, WantKind::Have, Some(5000))]);
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [
+            block(1, 10),
+            block(2, 10),
+            ask(3, WantKind::Have, Some(5000)),
+        ],
+    );
+    let cancel = WantlistEntry {
+        cancel: true,
+        ..block(1, 0).entry
+    };
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [
+            SizedEntry {
+                entry: cancel,
+                size: None,
+            },
+            block(3, 5000),
+        ],
+    );
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [ask(3, WantKind::Have, Some(5000))],
+    );
     assert_eq!(s.pop().unwrap().blocks, [(cid(2), true), (cid(3), true)]);
-    s.wants(peer, Version::V1_2, false, [block(4, 10), ask(5, WantKind::Block, None)]);
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [block(4, 10), ask(5, WantKind::Block, None)],
+    );
     s.wants(peer, Version::V1_2, true, [block(6, 10)]);
     assert_eq!(s.pop().unwrap().blocks, [(cid(6), true)]);
     assert!(!s.is_awaited());
     let identity = Block::new(Codec::Raw, Hash::Identity, &b"hi"[..]).unwrap();
-    let entry = WantlistEntry { cid: *identity.cid(), ..block(0, 0).entry };
-    s.wants(peer, Version::V1_2, false, [SizedEntry { entry, size: Some(2) }]);
+    let entry = WantlistEntry {
+        cid: *identity.cid(),
+        ..block(0, 0).entry
+    };
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [SizedEntry {
+            entry,
+            size: Some(2),
+        }],
+    );
     assert_eq!((s.pop(), s.wants_of(&peer)), (None, 0));
 }
 
@@ -92,9 +165,20 @@ fn urgent_wants_go_first() {
     let peer = PeerId::random();
     let with = |n, priority| {
         let a = block(n, 10);
-        SizedEntry { entry: WantlistEntry { priority, ..a.entry }, ..a }
+        SizedEntry {
+            entry: WantlistEntry {
+                priority,
+                ..a.entry
+            },
+            ..a
+        }
     };
-    s.wants(peer, Version::V1_2, false, [with(1, 1), with(2, 5), with(3, 5), with(4, 9)]);
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [with(1, 1), with(2, 5), with(3, 5), with(4, 9)],
+    );
     let order: Vec<Cid> = s.pop().unwrap().blocks.into_iter().map(|b| b.0).collect();
     assert_eq!(order, [cid(4), cid(2), cid(3), cid(1)]);
 }
@@ -106,14 +190,30 @@ fn wantlists_are_capped_also_full_ones() {
         let peer = PeerId::random();
         s.wants(peer, Version::V1_2, full, (0..3000).map(|n| block(n, 10)));
         assert_eq!(s.wants_of(&peer), 1024);
-        let urgent = WantlistEntry { priority: 100, ..block(9000, 0).entry };
-        s.wants(peer, Version::V1_2, false, [SizedEntry { entry: urgent, size: Some(10) }]);
+        let urgent = WantlistEntry {
+            priority: 100,
+            ..block(9000, 0).entry
+        };
+        s.wants(
+            peer,
+            Version::V1_2,
+            false,
+            [SizedEntry {
+                entry: urgent,
+                size: Some(10),
+            }],
+        );
         assert_eq!(s.wants_of(&peer), 1024);
         assert_eq!(s.pop().unwrap().blocks[0].0, cid(9000));
     }
     let mut s = server();
     let peer = PeerId::random();
-    s.wants(peer, Version::V1_2, false, (0..1024).map(|n| ask(n, WantKind::Have, None)));
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        (0..1024).map(|n| ask(n, WantKind::Have, None)),
+    );
     s.wants(peer, Version::V1_2, false, [block(5000, 10)]);
     assert_eq!(s.wants_of(&peer), 1024, "a missing one was evicted");
     assert!(s.pop().unwrap().blocks.iter().any(|b| b.0 == cid(5000)));
@@ -123,13 +223,23 @@ fn wantlists_are_capped_also_full_ones() {
 fn a_greedy_peer_does_not_starve_a_modest_one() {
     let mut s = server();
     let (greedy, modest) = (PeerId::random(), PeerId::random());
-    s.wants(greedy, Version::V1_2, false, (0..1000).map(|n| block(n, 262_144)));
+    s.wants(
+        greedy,
+        Version::V1_2,
+        false,
+        (0..1000).map(|n| block(n, 262_144)),
+    );
     for _ in 0..10 {
         let job = s.pop().unwrap();
         assert!(job.bytes <= ServerLimits::default().reply_bytes);
         s.sent(&job.peer, job.bytes);
     }
-    s.wants(modest, Version::V1_2, false, (2000..2004).map(|n| block(n, 262_144)));
+    s.wants(
+        modest,
+        Version::V1_2,
+        false,
+        (2000..2004).map(|n| block(n, 262_144)),
+    );
     let mut turns = Vec::new();
     for _ in 0..2 {
         let job = s.pop().unwrap();
@@ -143,11 +253,19 @@ fn a_greedy_peer_does_not_starve_a_modest_one() {
 fn budgets_hold_a_slow_peer_back() {
     let mut s = server();
     let peer = PeerId::random();
-    s.wants(peer, Version::V1_2, false, (0..1000).map(|n| block(n, 262_144)));
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        (0..1000).map(|n| block(n, 262_144)),
+    );
     let jobs: Vec<ReplyJob> = std::iter::from_fn(|| s.pop()).collect();
     let out: usize = jobs.iter().map(|j| j.bytes).sum();
     let limits = ServerLimits::default();
-    assert!(out <= limits.peer_bytes && out + limits.reply_bytes > limits.peer_bytes, "{out}");
+    assert!(
+        out <= limits.peer_bytes && out + limits.reply_bytes > limits.peer_bytes,
+        "{out}"
+    );
     s.sent(&peer, jobs[0].bytes);
     s.sent(&peer, jobs[1].bytes);
     assert!(s.pop().is_some());
@@ -163,7 +281,12 @@ fn slow_readers_do_not_block_a_new_peer() {
     for slow in [1, 20, 60] {
         let mut s = server();
         for _ in 0..slow {
-            s.wants(PeerId::random(), Version::V1_2, false, (0..100).map(|n| block(n, 262_144)));
+            s.wants(
+                PeerId::random(),
+                Version::V1_2,
+                false,
+                (0..100).map(|n| block(n, 262_144)),
+            );
         }
         // No reply is sent.
         while s.pop().is_some() {}
@@ -175,16 +298,34 @@ fn slow_readers_do_not_block_a_new_peer() {
 
 #[test]
 fn peers_that_never_read_large_blocks_do_not_block_a_new_peer() {
-    for (slow, size) in [(40, 1 << 20), (40, 2_097_152), (40, 4 << 20), (100, 262_144)] {
+    for (slow, size) in [
+        (40, 1 << 20),
+        (40, 2_097_152),
+        (40, 4 << 20),
+        (100, 262_144),
+    ] {
         let mut s = server();
         for _ in 0..slow {
-            s.wants(PeerId::random(), Version::V1_2, false, (0..100).map(|n| block(n, size)));
+            s.wants(
+                PeerId::random(),
+                Version::V1_2,
+                false,
+                (0..100).map(|n| block(n, size)),
+            );
         }
         while s.pop().is_some() {}
         let new_peer = PeerId::random();
         s.wants(new_peer, Version::V1_2, false, [block(1, 262_144)]);
-        assert_eq!(s.pop().map(|job| job.peer), Some(new_peer), "beside {slow} with blocks of {size}");
-        assert!(s.outstanding <= ServerLimits::default().total_bytes * 2 + size as usize, "{} bytes", s.outstanding);
+        assert_eq!(
+            s.pop().map(|job| job.peer),
+            Some(new_peer),
+            "beside {slow} with blocks of {size}"
+        );
+        assert!(
+            s.outstanding <= ServerLimits::default().total_bytes * 2 + size as usize,
+            "{} bytes",
+            s.outstanding
+        );
     }
 }
 
@@ -205,8 +346,19 @@ fn a_block_in_an_outstanding_reply_is_sent_again_only_after_a_failure() {
     s.failed(&peer, job.bytes);
     let job = s.pop().expect("it was asked for again and did not leave");
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
-    let cancel = WantlistEntry { cancel: true, ..block(1, 0).entry };
-    s.wants(peer, Version::V1_2, false, [SizedEntry { entry: cancel, size: None }]);
+    let cancel = WantlistEntry {
+        cancel: true,
+        ..block(1, 0).entry
+    };
+    s.wants(
+        peer,
+        Version::V1_2,
+        false,
+        [SizedEntry {
+            entry: cancel,
+            size: None,
+        }],
+    );
     s.failed(&peer, job.bytes);
     assert_eq!(s.pop(), None, "it is not wanted any more");
 }
@@ -219,7 +371,11 @@ fn a_want_for_a_block_removed_before_the_reply_stays() {
     let job = s.pop().unwrap();
     s.vanished(&peer, &cid(1));
     s.sent(&peer, job.bytes);
-    assert_eq!((s.pop(), s.missing(&peer)), (None, vec![cid(1)]), "the peer was told already");
+    assert_eq!(
+        (s.pop(), s.missing(&peer)),
+        (None, vec![cid(1)]),
+        "the peer was told already"
+    );
     assert!(s.came(&cid(1), 300_000));
     assert_eq!(s.pop().unwrap().blocks, [(cid(1), false)]);
 }

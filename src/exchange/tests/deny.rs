@@ -6,11 +6,22 @@ use crate::{deny::DenyList, routing::http::HttpOptions};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn denied_blocks_are_neither_served_nor_fetched() {
     let (folder, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
-    let lists = DenyList::watch(vec![folder.path().into()], &tasks).await.unwrap();
-    let (strict, other) =
-        (Node::with(net(&tasks).await, HttpOptions::default(), lists.clone(), tasks), Node::new().await);
+    let lists = DenyList::watch(vec![folder.path().into()], &tasks)
+        .await
+        .unwrap();
+    let (strict, other) = (
+        Node::with(
+            net(&tasks).await,
+            HttpOptions::default(),
+            lists.clone(),
+            tasks,
+        ),
+        Node::new().await,
+    );
     let all = blocks(3, 100);
-    let [allowed, held, foreign] = cids(&all)[..] else { unreachable!() };
+    let [allowed, held, foreign] = cids(&all)[..] else {
+        unreachable!()
+    };
     strict.hold(&all[..2]).await;
     other.hold(&all[2..]).await;
     let file = folder.path().join("a.deny");
@@ -19,7 +30,10 @@ async fn denied_blocks_are_neither_served_nor_fetched() {
     meet(&other.net, &strict.net).await;
 
     let refused = strict.exchange.session(&foreign).get(&foreign).await;
-    assert!(matches!(refused, Err(ExchangeError::Blocked { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(ExchangeError::Blocked { .. })),
+        "{refused:?}"
+    );
     for cid in [held, Cid::new_v0(*held.hash()).unwrap()] {
         let session = other.exchange.session(&cid);
         tokio::select! {
@@ -28,7 +42,10 @@ async fn denied_blocks_are_neither_served_nor_fetched() {
         }
     }
     fetch_all(&other.exchange.session(&allowed), &all[..1]).await;
-    assert!(strict.exchange.session(&held).get(&held).await.is_ok(), "the operator can still read it");
+    assert!(
+        strict.exchange.session(&held).get(&held).await.is_ok(),
+        "the operator can still read it"
+    );
 
     std::fs::remove_file(file).unwrap();
     http::eventually(|| lists.is_empty()).await;

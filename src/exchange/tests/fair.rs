@@ -3,7 +3,13 @@
 use super::*;
 
 fn want(cid: &Cid) -> WantlistEntry {
-    WantlistEntry { cid: *cid, priority: 1, kind: WantKind::Block, cancel: false, send_dont_have: false }
+    WantlistEntry {
+        cid: *cid,
+        priority: 1,
+        kind: WantKind::Block,
+        cancel: false,
+        send_dont_have: false,
+    }
 }
 
 /// The length prefix of a message.
@@ -22,7 +28,10 @@ async fn eight_peers_with_stalled_messages_do_not_block_a_fetch() {
         let peer = Raw::new(PROTOCOLS).await;
         meet(&node.net, &peer.net).await;
         for bytes in [4 << 20, 4 << 20, 1 << 20, 256 << 10] {
-            let opening = peer.net.streams().open(node.net.local_peer(), PROTOCOLS, Class::Bulk);
+            let opening = peer
+                .net
+                .streams()
+                .open(node.net.local_peer(), PROTOCOLS, Class::Bulk);
             let (_, mut stream) = soon("open", opening).await.unwrap();
             stream.write_all(&length(bytes)).await.unwrap();
             stream.flush().await.unwrap();
@@ -34,7 +43,9 @@ async fn eight_peers_with_stalled_messages_do_not_block_a_fetch() {
     let session = node.exchange.session(want[0].cid());
     session.add_provider(honest.net.local_peer());
     let fetching = tokio::time::timeout(Duration::from_secs(20), fetch_all(&session, &want));
-    fetching.await.expect("it ends long before the silent ones are given up");
+    fetching
+        .await
+        .expect("it ends long before the silent ones are given up");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +55,12 @@ async fn a_block_stored_under_another_cid_is_delivered() {
     meet(&peer.net, &node.net).await;
     let stored = blocks(1, 5000).remove(0);
     let twin = Cid::new_v1(Codec::DagPb.code(), *stored.cid().hash());
-    peer.send(node.net.local_peer(), PROTOCOLS, vec![encode_wants(&[want(&twin)], true, Version::V1_2)]).await;
+    peer.send(
+        node.net.local_peer(),
+        PROTOCOLS,
+        vec![encode_wants(&[want(&twin)], true, Version::V1_2)],
+    )
+    .await;
     let session = node.exchange.session(&twin);
     let storing = async {
         soon("the wants", async {
@@ -78,7 +94,12 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
     let serving = async {
         let (from, _) = slow.next_wants().await;
         let message = reply(std::slice::from_ref(&block), &[], Version::V1_2).concat();
-        let (_, mut stream) = soon("open", slow.net.streams().open(from, PROTOCOLS, Class::Bulk)).await.unwrap();
+        let (_, mut stream) = soon(
+            "open",
+            slow.net.streams().open(from, PROTOCOLS, Class::Bulk),
+        )
+        .await
+        .unwrap();
         for (n, piece) in message.chunks(40_000).enumerate() {
             stream.write_all(piece).await.unwrap();
             stream.flush().await.unwrap();
@@ -95,5 +116,13 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
     let (got, ()) = tokio::join!(soon("the block", session.get(block.cid())), serving);
     assert_eq!(got.unwrap(), block.data());
     let stat = node.exchange.stat();
-    assert_eq!((stat.hedges, stat.duplicate_blocks, other.exchange.stat().blocks_sent), (0, 0, 0), "{stat:?}");
+    assert_eq!(
+        (
+            stat.hedges,
+            stat.duplicate_blocks,
+            other.exchange.stat().blocks_sent
+        ),
+        (0, 0, 0),
+        "{stat:?}"
+    );
 }

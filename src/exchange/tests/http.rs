@@ -34,21 +34,51 @@ impl Node {
     pub(super) fn with(net: Net, options: HttpOptions, deny: DenyList, tasks: Tasks) -> Node {
         let dir = tempfile::tempdir().unwrap();
         let repo = Repo::open(dir.path(), StoreOptions::default()).unwrap();
-        let (blocks, routing) = (repo.blocks().clone(), Routing::start(net.clone(), repo.soft().clone(), &tasks));
+        let (blocks, routing) = (
+            repo.blocks().clone(),
+            Routing::start(net.clone(), repo.soft().clone(), &tasks),
+        );
         let http = HttpRouting::new(net.clone(), routing.clone(), options).unwrap();
-        let exchange = Exchange::start_with(net.clone(), routing.clone(), http, blocks.clone(), deny, &tasks);
-        Node { net, routing, exchange, blocks, tasks, dir: Arc::new(dir) }
+        let exchange = Exchange::start_with(
+            net.clone(),
+            routing.clone(),
+            http,
+            blocks.clone(),
+            deny,
+            &tasks,
+        );
+        Node {
+            net,
+            routing,
+            exchange,
+            blocks,
+            tasks,
+            dir: Arc::new(dir),
+        }
     }
 
     async fn using(options: HttpOptions, connectivity: Connectivity) -> Node {
         let (tasks, store) = (Tasks::new(), Arc::new(MemoryDhtStore::default()));
-        let net = Net::start_with(NetOptions::new(Keypair::generate_ed25519()), connectivity, store, &tasks).await;
+        let net = Net::start_with(
+            NetOptions::new(Keypair::generate_ed25519()),
+            connectivity,
+            store,
+            &tasks,
+        )
+        .await;
         Node::with(net.unwrap(), options, DenyList::default(), tasks)
     }
 
     async fn with_gateways(ports: &[u16]) -> Node {
         let gateways = ports.iter().map(|port| url(*port)).collect();
-        Node::using(HttpOptions { gateways, ..Default::default() }, Connectivity::default()).await
+        Node::using(
+            HttpOptions {
+                gateways,
+                ..Default::default()
+            },
+            Connectivity::default(),
+        )
+        .await
     }
 
     /// Wants a block in vain until the error would mention `text`.
@@ -74,18 +104,35 @@ async fn serve<F>(tls: Option<Tls>, respond: impl Fn(Request) -> F + Send + Sync
 where
     F: Future<Output = Response> + Send + 'static,
 {
-    let (listener, requests) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicUsize::new(0)));
-    let mock = Mock { port: listener.local_addr().unwrap().port(), requests: requests.clone() };
+    let (listener, requests) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        Arc::new(AtomicUsize::new(0)),
+    );
+    let mock = Mock {
+        port: listener.local_addr().unwrap().port(),
+        requests: requests.clone(),
+    };
     let handler = web::handler(move |request, _| {
         requests.fetch_add(1, Relaxed);
         respond(request)
     });
-    Server::new(listener, ServerOptions { tls, ..Default::default() }).spawn(handler, &Tasks::new());
+    Server::new(
+        listener,
+        ServerOptions {
+            tls,
+            ..Default::default()
+        },
+    )
+    .spawn(handler, &Tasks::new());
     mock
 }
 
 fn reply(status: u16, (name, value): (&str, &str), body: impl Into<Body>) -> Response {
-    Response::builder().status(status).header(name, value).body(body.into()).unwrap()
+    Response::builder()
+        .status(status)
+        .header(name, value)
+        .body(body.into())
+        .unwrap()
 }
 
 fn raw(body: impl Into<Body>) -> Response {
@@ -94,8 +141,14 @@ fn raw(body: impl Into<Body>) -> Response {
 
 /// The responses of a gateway that has `blocks`.
 fn holding(blocks: &[Block]) -> impl Fn(&Request) -> Response + use<> {
-    let held: HashMap<_, _> = blocks.iter().map(|b| (format!("/ipfs/{}", b.cid()), b.data().clone())).collect();
-    move |request| held.get(request.uri().path()).map_or(reply(404, ("age", "0"), ""), |data| raw(data.clone()))
+    let held: HashMap<_, _> = blocks
+        .iter()
+        .map(|b| (format!("/ipfs/{}", b.cid()), b.data().clone()))
+        .collect();
+    move |request| {
+        held.get(request.uri().path())
+            .map_or(reply(404, ("age", "0"), ""), |data| raw(data.clone()))
+    }
 }
 
 async fn gateway(tls: Option<Tls>, blocks: &[Block]) -> Mock {
@@ -104,7 +157,10 @@ async fn gateway(tls: Option<Tls>, blocks: &[Block]) -> Mock {
 }
 
 /// A gateway that answers only once `may_answer` holds, so that others are tried first.
-async fn late_gateway(blocks: &[Block], may_answer: impl Fn() -> bool + Clone + Send + Sync + 'static) -> Mock {
+async fn late_gateway(
+    blocks: &[Block],
+    may_answer: impl Fn() -> bool + Clone + Send + Sync + 'static,
+) -> Mock {
     let respond = holding(blocks);
     serve(None, move |request| {
         let (response, may_answer) = (respond(&request), may_answer.clone());
@@ -119,11 +175,23 @@ async fn late_gateway(blocks: &[Block], may_answer: impl Fn() -> bool + Clone + 
 /// A router that names one peer: as a provider at `provided_at`, and when it is asked for the peer, at `found_at`.
 async fn router(peer: PeerId, provided_at: Vec<Multiaddr>, found_at: Vec<Multiaddr>) -> Endpoint {
     let mock = serve(None, move |request| {
-        let addrs = if request.uri().path().starts_with("/routing/v1/peers/") { &found_at } else { &provided_at };
-        let record = records::PeerRecord { peer, addrs: addrs.clone(), protocols: Vec::new() };
-        let still_searching =
-            stream::iter([io::Result::Ok(format!("{}\n", record.to_json()))]).chain(stream::pending());
-        std::future::ready(reply(200, ("content-type", records::NDJSON), Body::from_stream(still_searching)))
+        let addrs = if request.uri().path().starts_with("/routing/v1/peers/") {
+            &found_at
+        } else {
+            &provided_at
+        };
+        let record = records::PeerRecord {
+            peer,
+            addrs: addrs.clone(),
+            protocols: Vec::new(),
+        };
+        let still_searching = stream::iter([io::Result::Ok(format!("{}\n", record.to_json()))])
+            .chain(stream::pending());
+        std::future::ready(reply(
+            200,
+            ("content-type", records::NDJSON),
+            Body::from_stream(still_searching),
+        ))
     });
     Endpoint::router(&url(mock.await.port).to_string()).unwrap()
 }
@@ -144,14 +212,20 @@ async fn a_good_gateway_delivers_beside_dead_ones_and_one_that_sends_wrong_bytes
     let (open, is_open) = tokio::sync::watch::channel(false);
     let good = late_gateway(&want, move || *is_open.borrow()).await;
     let node = Node::with_gateways(&[dead, silent.port, wrong.port, good.port]).await;
-    let (score, session) = (|port| node.routing.score(&url(port).id()), node.exchange.session(want[0].cid()));
+    let (score, session) = (
+        |port| node.routing.score(&url(port).id()),
+        node.exchange.session(want[0].cid()),
+    );
     tokio::join!(fetch_all(&session, &want), async {
         eventually(|| score(wrong.port).banned_until_ms.is_some()).await;
         open.send_replace(true);
     });
     assert!(score(dead).failures_in_a_row > 0 && score(good.port).value > 0.5);
     assert_eq!(node.exchange.stat().unasked_blocks, 0);
-    assert_eq!(node.blocks.get(want[0].cid()).await.unwrap().as_ref(), Some(want[0].data()));
+    assert_eq!(
+        node.blocks.get(want[0].cid()).await.unwrap().as_ref(),
+        Some(want[0].data())
+    );
 
     let before = wrong.requests.load(Relaxed);
     let tried = format!("(it is banned), {} (it does not have it)", url(good.port));
@@ -165,31 +239,58 @@ async fn another_gateway_takes_over_from_one_that_stops_inside_a_block() {
     let (respond, counted) = (holding(&want), sent.clone());
     let stopping = serve(None, move |request| {
         let stops = request.method() == Method::GET && counted.fetch_add(1, Relaxed) >= 20;
-        let half = Body::from_stream(stream::iter([io::Result::Ok("half")]).chain(stream::pending()));
+        let half =
+            Body::from_stream(stream::iter([io::Result::Ok("half")]).chain(stream::pending()));
         std::future::ready(if stops { raw(half) } else { respond(&request) })
     });
-    let (stopping, second) = (stopping.await, late_gateway(&want, move || sent.load(Relaxed) > 20).await);
+    let (stopping, second) = (
+        stopping.await,
+        late_gateway(&want, move || sent.load(Relaxed) > 20).await,
+    );
     let node = Node::with_gateways(&[stopping.port, second.port]).await;
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
-    assert_eq!(node.routing.score(&url(stopping.port).id()).banned_until_ms, None);
+    assert_eq!(
+        node.routing.score(&url(stopping.port).id()).banned_until_ms,
+        None
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_are_named_and_lead_to_no_ban() {
-    let endless = || raw(Body::from_stream(stream::repeat_with(|| io::Result::Ok(vec![0; 65_536]))));
+    let endless = || {
+        raw(Body::from_stream(stream::repeat_with(|| {
+            io::Result::Ok(vec![0; 65_536])
+        })))
+    };
     type Respond = fn() -> Response;
     let failures: [(Respond, &str); 4] = [
         (endless, "too long"),
-        (|| reply(200, ("content-type", "text/html; charset=utf-8"), "for sale"), "web page"),
+        (
+            || {
+                reply(
+                    200,
+                    ("content-type", "text/html; charset=utf-8"),
+                    "for sale",
+                )
+            },
+            "web page",
+        ),
         (|| reply(401, ("age", "0"), ""), "401 Unauthorized"),
-        (|| reply(200, ("content-type", "application/json"), "{}"), "no block"),
+        (
+            || reply(200, ("content-type", "application/json"), "{}"),
+            "no block",
+        ),
     ];
     for (respond, text) in failures {
         let mock = serve(None, move |_| std::future::ready(respond())).await;
         let node = Node::with_gateways(&[mock.port]).await;
         node.fails_with(blocks(1, 9)[0].cid(), text).await;
         eventually(|| node.routing.score(&url(mock.port).id()).failures_in_a_row > 0).await;
-        assert_eq!(node.routing.score(&url(mock.port).id()).banned_until_ms, None, "{text}");
+        assert_eq!(
+            node.routing.score(&url(mock.port).id()).banned_until_ms,
+            None,
+            "{text}"
+        );
     }
 }
 
@@ -199,7 +300,11 @@ async fn a_busy_gateway_is_asked_again_when_it_says() {
     let (respond, seen) = (holding(&want), AtomicUsize::new(0));
     let busy = serve(None, move |request| {
         let is_first = seen.fetch_add(1, Relaxed) == 0;
-        std::future::ready(if is_first { reply(429, ("retry-after", "2"), "") } else { respond(&request) })
+        std::future::ready(if is_first {
+            reply(429, ("retry-after", "2"), "")
+        } else {
+            respond(&request)
+        })
     });
     let node = Node::with_gateways(&[busy.await.port]).await;
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
@@ -214,10 +319,18 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
     let ((_socket, dead), silent) = (closed_port(), serve(None, |_| pending()).await);
     let former = vec![format!("/ip4/127.0.0.1/tcp/{dead}").parse().unwrap()];
     for provided_at in [addrs.clone(), Vec::new(), former] {
-        let mut routers = [dead, silent.port].map(|port| Endpoint::router(&url(port).to_string()).unwrap()).to_vec();
+        let mut routers = [dead, silent.port]
+            .map(|port| Endpoint::router(&url(port).to_string()).unwrap())
+            .to_vec();
         routers.push(router(peer, provided_at, addrs.clone()).await);
-        let node =
-            Node::using(HttpOptions { routers: routers.clone(), ..Default::default() }, Default::default()).await;
+        let node = Node::using(
+            HttpOptions {
+                routers: routers.clone(),
+                ..Default::default()
+            },
+            Default::default(),
+        )
+        .await;
         fetch_all(&node.exchange.session(want[0].cid()), &want).await;
         assert!(node.routing.score(&routers[0].id()).failures_in_a_row > 0);
     }
@@ -227,23 +340,44 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
 async fn a_download_keeps_to_the_rate_limit() {
     let (want, began) = (blocks(10, 100_000), crate::base::time::now());
     let node = Node::with_gateways(&[gateway(None, &want).await.port]).await;
-    node.net.streams().set_rates(crate::net::RateLimits { download: 300_000, ..Default::default() });
+    node.net.streams().set_rates(crate::net::RateLimits {
+        download: 300_000,
+        ..Default::default()
+    });
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     assert!(began.elapsed() >= Duration::from_secs(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
-    let (want, file, tasks) = (blocks(3, 100), tempfile::NamedTempFile::new().unwrap(), Tasks::new());
+    let (want, file, tasks) = (
+        blocks(3, 100),
+        tempfile::NamedTempFile::new().unwrap(),
+        Tasks::new(),
+    );
     let port = gateway(Some(certificate(file.path())), &want).await.port;
     let mut options = NetOptions::new(Keypair::generate_ed25519());
-    options.announce = vec![format!("/dns4/localhost/tcp/{port}/tls/http").parse().unwrap()];
-    let without_bitswap = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
-    let options = HttpOptions { from_dht: true, ca_file: Some(file.path().into()), ..Default::default() };
+    options.announce = vec![
+        format!("/dns4/localhost/tcp/{port}/tls/http")
+            .parse()
+            .unwrap(),
+    ];
+    let without_bitswap = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
+        .await
+        .unwrap();
+    let options = HttpOptions {
+        from_dht: true,
+        ca_file: Some(file.path().into()),
+        ..Default::default()
+    };
     let node = Node::using(options, Connectivity::default()).await;
     meet(&node.net, &without_bitswap).await;
     eventually(|| !without_bitswap.dht().is_alone()).await;
-    without_bitswap.dht().provide(&want[0].cid().hash().to_bytes()).await.unwrap();
+    without_bitswap
+        .dht()
+        .provide(&want[0].cid().hash().to_bytes())
+        .await
+        .unwrap();
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
 }
 
@@ -257,23 +391,45 @@ fn certificate(file: &Path) -> Tls {
 async fn a_provider_is_asked_over_tls_if_its_address_passes_the_filter_after_dns() {
     let (want, file) = (blocks(40, 20_000), tempfile::NamedTempFile::new().unwrap());
     let provider = gateway(Some(certificate(file.path())), &want).await;
-    let address = format!("/dns4/localhost/tcp/{}/tls/http", provider.port).parse().unwrap();
+    let address = format!("/dns4/localhost/tcp/{}/tls/http", provider.port)
+        .parse()
+        .unwrap();
     let routers = vec![router(PeerId::random(), vec![address], Vec::new()).await];
-    let options = HttpOptions { routers, ca_file: Some(file.path().into()), ..Default::default() };
+    let options = HttpOptions {
+        routers,
+        ca_file: Some(file.path().into()),
+        ..Default::default()
+    };
 
-    let server = Node::using(options.clone(), Connectivity { profile: Profile::Server, ..Default::default() }).await;
-    server.fails_with(want[0].cid(), "the address filter refuses it").await;
+    let server = Node::using(
+        options.clone(),
+        Connectivity {
+            profile: Profile::Server,
+            ..Default::default()
+        },
+    )
+    .await;
+    server
+        .fails_with(want[0].cid(), "the address filter refuses it")
+        .await;
     assert_eq!(provider.requests.load(Relaxed), 0);
 
     let local = Node::using(options, Connectivity::default()).await;
     fetch_all(&local.exchange.session(want[0].cid()), &want).await;
 
     // Only the decisions: nothing is dialled.
-    let allows = |node: &Node, ip: &str, is_named| node.net.peers().may_contact(ip.parse().unwrap(), is_named);
+    let allows = |node: &Node, ip: &str, is_named| {
+        node.net.peers().may_contact(ip.parse().unwrap(), is_named)
+    };
     assert!(allows(&local, "192.0.2.1", true) && !allows(&local, "192.0.2.1", false));
     assert!(
-        allows(&server, "192.0.2.1", false) && !allows(&server, "0.0.0.0", false) && !allows(&local, "fe80::1", false)
+        allows(&server, "192.0.2.1", false)
+            && !allows(&server, "0.0.0.0", false)
+            && !allows(&local, "fe80::1", false)
     );
-    local.net.peers().add_filter("/ip4/192.0.2.0/ipcidr/24".parse().unwrap());
+    local
+        .net
+        .peers()
+        .add_filter("/ip4/192.0.2.0/ipcidr/24".parse().unwrap());
     assert!(!allows(&local, "192.0.2.1", true));
 }

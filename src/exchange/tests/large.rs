@@ -5,8 +5,12 @@ use crate::base::MAX_BLOCK_BYTES;
 
 /// A message with a block of any size.
 fn message(cid: &Cid, data: &[u8]) -> Vec<Bytes> {
-    Reply { blocks: vec![(*cid, Bytes::copy_from_slice(data))], presences: Vec::new(), pending_bytes: 0 }
-        .encode(Version::V1_2)
+    Reply {
+        blocks: vec![(*cid, Bytes::copy_from_slice(data))],
+        presences: Vec::new(),
+        pending_bytes: 0,
+    }
+    .encode(Version::V1_2)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,8 +39,16 @@ async fn a_block_over_the_limit_is_refused_and_its_provider_is_not_charged() {
         let serving = async {
             loop {
                 let (from, entries) = peer.next_wants().await;
-                if entries.iter().any(|e| e.kind == WantKind::Block && !e.cancel && e.cid == cid) {
-                    let (_, mut stream) = peer.net.streams().open(from, PROTOCOLS, Class::Bulk).await.unwrap();
+                if entries
+                    .iter()
+                    .any(|e| e.kind == WantKind::Block && !e.cancel && e.cid == cid)
+                {
+                    let (_, mut stream) = peer
+                        .net
+                        .streams()
+                        .open(from, PROTOCOLS, Class::Bulk)
+                        .await
+                        .unwrap();
                     // The node resets the stream of a message over the limit.
                     let _ = frame::write_segments(&mut stream, &message(&cid, &data)).await;
                     let _ = stream.close().await;
@@ -47,11 +59,23 @@ async fn a_block_over_the_limit_is_refused_and_its_provider_is_not_charged() {
             got = session.get_within(&cid, Duration::from_secs(3)) => got.unwrap_err(),
             () = serving => unreachable!(),
         };
-        assert!(matches!(error, ExchangeError::TooLarge { bytes: said, .. } if said >= bytes as u64), "{error}");
+        assert!(
+            matches!(error, ExchangeError::TooLarge { bytes: said, .. } if said >= bytes as u64),
+            "{error}"
+        );
         let text = error.to_string();
-        assert!(text.contains(&cid.to_string()) && text.contains("over 4194304 bytes"), "{text}");
+        assert!(
+            text.contains(&cid.to_string()) && text.contains("over 4194304 bytes"),
+            "{text}"
+        );
         let score = node.routing.score(&id);
-        assert!(score.unasked_bytes == 0.0 && score.failures_in_a_row == 0, "{score:?}");
-        assert!(score.banned_until_ms.is_none() && score.retry_at_ms.is_none(), "{score:?}");
+        assert!(
+            score.unasked_bytes == 0.0 && score.failures_in_a_row == 0,
+            "{score:?}"
+        );
+        assert!(
+            score.banned_until_ms.is_none() && score.retry_at_ms.is_none(),
+            "{score:?}"
+        );
     }
 }

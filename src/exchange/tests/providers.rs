@@ -12,10 +12,19 @@ async fn lie(mut peer: Raw, delivers: bool) {
     loop {
         let (from, entries) = peer.next_wants().await;
         let wanted: Vec<_> = entries.iter().filter(|e| !e.cancel).collect();
-        let haves: Vec<_> = wanted.iter().filter(|e| e.kind == WantKind::Have).map(|e| (e.cid, true)).collect();
-        let sent = if delivers && haves.len() < wanted.len() { &other[..] } else { &[] };
+        let haves: Vec<_> = wanted
+            .iter()
+            .filter(|e| e.kind == WantKind::Have)
+            .map(|e| (e.cid, true))
+            .collect();
+        let sent = if delivers && haves.len() < wanted.len() {
+            &other[..]
+        } else {
+            &[]
+        };
         if !haves.is_empty() || !sent.is_empty() {
-            peer.send(from, PROTOCOLS, reply(sent, &haves, Version::V1_2)).await;
+            peer.send(from, PROTOCOLS, reply(sent, &haves, Version::V1_2))
+                .await;
         }
     }
 }
@@ -23,7 +32,9 @@ async fn lie(mut peer: Raw, delivers: bool) {
 async fn fetch(providers: &[(PeerId, Vec<Multiaddr>)], want: &[Block]) -> Duration {
     let node = Node::new().await;
     for block in want {
-        providers.iter().for_each(|(peer, addrs)| node.routing.hint(block.cid(), *peer, addrs.clone()));
+        providers
+            .iter()
+            .for_each(|(peer, addrs)| node.routing.hint(block.cid(), *peer, addrs.clone()));
     }
     let started = time::now();
     fetch_all(&node.exchange.session(want[0].cid()), want).await;
@@ -35,7 +46,12 @@ async fn fetch(providers: &[(PeerId, Vec<Multiaddr>)], want: &[Block]) -> Durati
 async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     let want = blocks(300, 100_000);
     let (mut good, mut nodes, tasks) = (Vec::new(), Vec::new(), Tasks::new());
-    let provider = |net: &Net| (net.local_peer(), vec![net.peers().listen_addrs()[0].clone()]);
+    let provider = |net: &Net| {
+        (
+            net.local_peer(),
+            vec![net.peers().listen_addrs()[0].clone()],
+        )
+    };
     for _ in 0..EACH {
         let node = Node::new().await;
         node.hold(&want).await;
@@ -44,7 +60,10 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     }
     let mut all = Vec::new();
     for n in 0..EACH {
-        all.push((PeerId::random(), vec![format!("/ip4/127.0.0.1/tcp/{}", n + 1).parse().unwrap()]));
+        all.push((
+            PeerId::random(),
+            vec![format!("/ip4/127.0.0.1/tcp/{}", n + 1).parse().unwrap()],
+        ));
         let (silent, liar) = (Raw::new(PROTOCOLS).await, Raw::new(PROTOCOLS).await);
         all.extend([provider(&silent.net), provider(&liar.net)]);
         tasks.spawn("liar", lie(liar, n % 2 == 0));
@@ -59,7 +78,10 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     tasks.stop();
     println!("{alone:?} from good ones alone, {among:?} among bad ones");
     // Twice the time is the goal, measured apart; on a busy machine a test needs a margin.
-    assert!(among < alone * 4 + Duration::from_secs(5), "{alone:?} from good ones alone, {among:?} among bad ones");
+    assert!(
+        among < alone * 4 + Duration::from_secs(5),
+        "{alone:?} from good ones alone, {among:?} among bad ones"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,12 +106,21 @@ async fn a_provider_that_several_searches_find_counts_once() {
 /// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_returns_before_its_former_connection_ends_gets_its_blocks() {
-    let (holder, key, want) = (Node::new().await, Keypair::generate_ed25519(), blocks(2, 100));
+    let (holder, key, want) = (
+        Node::new().await,
+        Keypair::generate_ed25519(),
+        blocks(2, 100),
+    );
     holder.hold(&want).await;
     let mut runs = Vec::new();
     for block in want.chunks(1) {
         let tasks = Tasks::new();
-        let net = Net::start(NetOptions::new(key.clone()), Arc::new(MemoryDhtStore::default()), &tasks).await;
+        let net = Net::start(
+            NetOptions::new(key.clone()),
+            Arc::new(MemoryDhtStore::default()),
+            &tasks,
+        )
+        .await;
         let run = Node::on(net.unwrap(), tasks);
         meet(&run.net, &holder.net).await;
         fetch_all(&run.exchange.session(block[0].cid()), block).await;

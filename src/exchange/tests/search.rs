@@ -10,8 +10,15 @@ async fn a_provider_search_ends_with_the_last_want() {
     let tasks = Tasks::new();
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.kad_server = false;
-    let silent = soon("start", Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)).await.unwrap();
-    let mut questions = silent.streams().accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 16);
+    let silent = soon(
+        "start",
+        Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks),
+    )
+    .await
+    .unwrap();
+    let mut questions = silent
+        .streams()
+        .accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 16);
     let node = Node::new().await;
     meet(&node.net, &silent).await;
 
@@ -24,7 +31,10 @@ async fn a_provider_search_ends_with_the_last_want() {
         let mut stream = soon("a question", questions.recv()).await.unwrap().stream;
         let mut bytes = [0; 1024];
         let len = soon("a question", stream.read(&mut bytes)).await.unwrap();
-        if bytes[..len].windows(digest.len()).any(|part| part == digest) {
+        if bytes[..len]
+            .windows(digest.len())
+            .any(|part| part == digest)
+        {
             break stream;
         }
         others.push(stream);
@@ -32,7 +42,10 @@ async fn a_provider_search_ends_with_the_last_want() {
     drop((fetching, session));
     // The timeout of a DHT query is ten seconds.
     let end = tokio::time::timeout(Duration::from_secs(6), search.read(&mut [0])).await;
-    assert!(!matches!(end.expect("the search ends with the last want"), Ok(1..)));
+    assert!(!matches!(
+        end.expect("the search ends with the last want"),
+        Ok(1..)
+    ));
     tasks.stop();
 }
 
@@ -44,13 +57,20 @@ async fn only_the_hinted_peer_is_asked_while_it_delivers() {
     meet(&node.net, &holder.net).await;
     meet(&node.net, &other.net).await;
     soon("both are known", async {
-        let knows = |peer: &Node| node.exchange.inner.fetching().client.knows(&peer.net.local_peer());
+        let knows = |peer: &Node| {
+            node.exchange
+                .inner
+                .fetching()
+                .client
+                .knows(&peer.net.local_peer())
+        };
         while !(knows(&holder) && knows(&other)) {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    node.routing.hint(want[0].cid(), holder.net.local_peer(), Vec::new());
+    node.routing
+        .hint(want[0].cid(), holder.net.local_peer(), Vec::new());
     let session = node.exchange.session(want[0].cid());
     fetch_all(&session, &want).await;
     assert_eq!(session.report().asked, 1);
@@ -58,32 +78,54 @@ async fn only_the_hinted_peer_is_asked_while_it_delivers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_dht_is_searched_when_the_hinted_peer_refuses_or_is_silent() {
-    let (holder, router, silent) = (Node::new().await, Node::new().await, Raw::new(PROTOCOLS).await);
+    let (holder, router, silent) = (
+        Node::new().await,
+        Node::new().await,
+        Raw::new(PROTOCOLS).await,
+    );
     let want = blocks(1, 10_000);
     holder.hold(&want).await;
     meet(&holder.net, &router.net).await;
-    soon("the record", holder.net.dht().provide(&want[0].cid().hash().to_bytes())).await.unwrap();
+    soon(
+        "the record",
+        holder.net.dht().provide(&want[0].cid().hash().to_bytes()),
+    )
+    .await
+    .unwrap();
     for hinted in [&router.net, &silent.net] {
         let node = Node::new().await;
         meet(&node.net, &router.net).await;
         meet(&node.net, &silent.net).await;
-        node.routing.hint(want[0].cid(), hinted.local_peer(), Vec::new());
+        node.routing
+            .hint(want[0].cid(), hinted.local_peer(), Vec::new());
         fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     }
 }
 
 /// A node that no lookup meets.
 async fn dht_client() -> Node {
-    let (tasks, options) =
-        (Tasks::new(), NetOptions { kad_server: false, ..NetOptions::new(Keypair::generate_ed25519()) });
-    Node::on(Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap(), tasks)
+    let (tasks, options) = (
+        Tasks::new(),
+        NetOptions {
+            kad_server: false,
+            ..NetOptions::new(Keypair::generate_ed25519())
+        },
+    );
+    Node::on(
+        Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
+            .await
+            .unwrap(),
+        tasks,
+    )
 }
 
 /// A peer in the list of a DHT message that has this tag.
 fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
     let (mut encoded, mut field) = (Vec::new(), Vec::new());
     prost::encoding::bytes::encode(1, &peer.to_bytes(), &mut encoded);
-    addrs.iter().for_each(|address| prost::encoding::bytes::encode(2, &address.to_vec(), &mut encoded));
+    addrs
+        .iter()
+        .for_each(|address| prost::encoding::bytes::encode(2, &address.to_vec(), &mut encoded));
     prost::encoding::bytes::encode(tag, &encoded, &mut field);
     field
 }
@@ -91,17 +133,37 @@ fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
 /// Fetches a block by a DHT server that names departed providers, and then the holder. `FIND_NODE` has the holder's
 /// current address; its record has `recorded`, if given.
 async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Option<&[Multiaddr]>) {
-    let (holder, server, node, want) = (dht_client().await, dht_client().await, dht_client().await, blocks(1, 100));
+    let (holder, server, node, want) = (
+        dht_client().await,
+        dht_client().await,
+        dht_client().await,
+        blocks(1, 100),
+    );
     holder.hold(&want).await;
     let (id, current) = (holder.net.local_peer(), holder.net.peers().listen_addrs());
-    let mut providers: Vec<_> = (0..departed).flat_map(|_| named(9, PeerId::random(), their_addrs)).collect();
+    let mut providers: Vec<_> = (0..departed)
+        .flat_map(|_| named(9, PeerId::random(), their_addrs))
+        .collect();
     providers.extend(named(9, id, recorded.unwrap_or(&current)));
-    let mut requests = server.net.streams().accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 64);
+    let mut requests = server
+        .net
+        .streams()
+        .accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 64);
     let answer = async |mut stream: crate::net::Stream| {
         let mut request = vec![0; unsigned_varint::aio::read_usize(&mut stream).await.ok()?];
         stream.read_exact(&mut request).await.ok()?;
-        let answer = if request.ends_with(&id.to_bytes()) { &named(8, id, &current) } else { &providers };
-        stream.write_all(unsigned_varint::encode::usize(answer.len(), &mut Default::default())).await.ok()?;
+        let answer = if request.ends_with(&id.to_bytes()) {
+            &named(8, id, &current)
+        } else {
+            &providers
+        };
+        stream
+            .write_all(unsigned_varint::encode::usize(
+                answer.len(),
+                &mut Default::default(),
+            ))
+            .await
+            .ok()?;
         stream.write_all(answer).await.ok()?;
         stream.close().await.ok()
     };

@@ -32,11 +32,24 @@ pub struct Row {
     pub kind: Option<NodeKind>,
 }
 
-pub fn listing(links: &Links<'_>, Listing { cid, mut rows, is_sharded, is_first, next }: Listing) -> Markup {
+pub fn listing(
+    links: &Links<'_>,
+    Listing {
+        cid,
+        mut rows,
+        is_sharded,
+        is_first,
+        next,
+    }: Listing,
+) -> Markup {
     let is_folder = |row: &Row| row.kind.as_ref().is_some_and(NodeKind::is_directory);
     rows.sort_by_cached_key(|row| (!is_folder(row), row.entry.name.to_ascii_lowercase()));
     let folder = links.folder();
-    let base = if folder.len() > MAX_REPEATED_PATH_BYTES { "." } else { folder.trim_end_matches('/') };
+    let base = if folder.len() > MAX_REPEATED_PATH_BYTES {
+        "."
+    } else {
+        folder.trim_end_matches('/')
+    };
     let (name, is_whole) = (links.path.segments.last(), is_first && next.is_none());
     let pager = html! {
         @if !is_first { a.button href=(folder) { "First page" } }

@@ -39,15 +39,28 @@ impl Links<'_> {
 
     /// The same with a trailing slash.
     pub fn folder(&self) -> String {
-        self.own() + if self.path.has_trailing_slash { "" } else { "/" }
+        self.own()
+            + if self.path.has_trailing_slash {
+                ""
+            } else {
+                "/"
+            }
     }
 
     fn title(&self) -> String {
-        self.path.segments.iter().fold(self.path.prefix(), |title, name| title + "/" + &text(name))
+        self.path
+            .segments
+            .iter()
+            .fold(self.path.prefix(), |title, name| title + "/" + &text(name))
     }
 
     fn breadcrumbs(&self) -> Markup {
-        let ContentPath { root, root_text, segments, .. } = self.path;
+        let ContentPath {
+            root,
+            root_text,
+            segments,
+            ..
+        } = self.path;
         let (base, slash) = match self.mount {
             Mount::Path => (self.path.prefix(), ""),
             Mount::Subdomain(gateway) => (format!("//{gateway}{}", self.path.prefix()), ""),
@@ -67,12 +80,19 @@ impl Links<'_> {
     /// A link to content by its own CID. A site's domain has no `/ipfs`, so there it leads to the CID inspector.
     fn by_cid(&self, cid: &Cid, name: Option<&[u8]>) -> Markup {
         let cid = cid.to_string();
-        let label = if cid.len() > 16 { format!("{}…{}", &cid[..6], &cid[cid.len() - 6..]) } else { cid.clone() };
+        let label = if cid.len() > 16 {
+            format!("{}…{}", &cid[..6], &cid[cid.len() - 6..])
+        } else {
+            cid.clone()
+        };
         let name = name.map(|name| percent_encode(name, &AsciiSet::EMPTY).to_string());
-        let query = name.map(|name| format!("?filename={}", utf8_percent_encode(&name, UNRESERVED)));
+        let query =
+            name.map(|name| format!("?filename={}", utf8_percent_encode(&name, UNRESERVED)));
         let href = match self.mount {
             Mount::Path => format!("/ipfs/{cid}{}", query.unwrap_or_default()),
-            Mount::Subdomain(gateway) => format!("//{gateway}/ipfs/{cid}{}", query.unwrap_or_default()),
+            Mount::Subdomain(gateway) => {
+                format!("//{gateway}/ipfs/{cid}{}", query.unwrap_or_default())
+            }
             Mount::Link(_) => return html! { span class="ipfs-hash" translate="no" { (label) } },
             Mount::DnsLink => format!("https://cid.ipfs.tech/#{cid}"),
         };
@@ -87,7 +107,8 @@ impl Links<'_> {
 
 /// A name for display, without the characters that hide or reorder text.
 fn text(name: &[u8]) -> String {
-    let misleads = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let misleads =
+        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     String::from_utf8_lossy(name).replace(misleads, "\u{fffd}")
 }
 
@@ -133,13 +154,21 @@ pub fn front() -> Markup {
 pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
     let advice = match error {
         GatewayError::NoEntry { .. } => Some("Check the spelling. Names are case-sensitive."),
-        GatewayError::NotStored(_) | GatewayError::NotPinned(_) => Some("Another gateway may have this content."),
-        GatewayError::Name(_) => Some("Check the spelling. A name expires unless its publisher renews it."),
-        GatewayError::Redirects(_) => Some("The author of the site has to correct its file _redirects."),
-        GatewayError::Dag(_) => Some("The content is malformed or too large to read. ?format=raw returns its block."),
-        _ if status == StatusCode::GATEWAY_TIMEOUT => {
-            Some("Check that a node with this content is running and reachable, then reload this page.")
+        GatewayError::NotStored(_) | GatewayError::NotPinned(_) => {
+            Some("Another gateway may have this content.")
         }
+        GatewayError::Name(_) => {
+            Some("Check the spelling. A name expires unless its publisher renews it.")
+        }
+        GatewayError::Redirects(_) => {
+            Some("The author of the site has to correct its file _redirects.")
+        }
+        GatewayError::Dag(_) => {
+            Some("The content is malformed or too large to read. ?format=raw returns its block.")
+        }
+        _ if status == StatusCode::GATEWAY_TIMEOUT => Some(
+            "Check that a node with this content is running and reachable, then reload this page.",
+        ),
         _ => None,
     };
     let path: Vec<u8> = percent_decode_str(url.path).take(1024).collect();

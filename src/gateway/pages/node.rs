@@ -15,7 +15,8 @@ const MAX_DEPTH: usize = 12;
 const SHOWN_BYTES: usize = 32;
 
 pub fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
-    let decoded = (block.len() <= MAX_BYTES).then(|| codec::decode(Codec::from(cid.codec()), block));
+    let decoded =
+        (block.len() <= MAX_BYTES).then(|| codec::decode(Codec::from(cid.codec()), block));
     let content = html! {
         h1 { (codec::names::codec(cid.codec()).unwrap_or("IPLD")) " node" }
         (links.breadcrumbs())
@@ -36,7 +37,8 @@ pub fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
 }
 
 fn value(links: &Links<'_>, node: &Ipld, depth: usize) -> Markup {
-    let pair = |key: String, item: &Ipld| html! { dt { (key) } dd { (value(links, item, depth + 1)) } };
+    let pair =
+        |key: String, item: &Ipld| html! { dt { (key) } dd { (value(links, item, depth + 1)) } };
     match node {
         Ipld::Null => html! { "null" },
         Ipld::Bool(flag) => html! { (flag) },
@@ -54,6 +56,8 @@ fn value(links: &Links<'_>, node: &Ipld, depth: usize) -> Markup {
         Ipld::List(items) => {
             html! { dl { @for (at, item) in items.iter().enumerate() { (pair(at.to_string(), item)) } } }
         }
-        Ipld::Map(entries) => html! { dl { @for (key, item) in entries { (pair(text(key.as_bytes()), item)) } } },
+        Ipld::Map(entries) => {
+            html! { dl { @for (key, item) in entries { (pair(text(key.as_bytes()), item)) } } }
+        }
     }
 }

@@ -22,13 +22,24 @@ pub struct Ancestry {
 impl Ancestry {
     /// For a walk that starts at the end of `names`, at the last of `roots`.
     pub fn new(names: Vec<Vec<u8>>, roots: Vec<(Root, usize)>) -> Self {
-        Ancestry { start: roots.len(), names, roots }
+        Ancestry {
+            start: roots.len(),
+            names,
+            roots,
+        }
     }
 
     /// Follows a link, whose name may be empty, of the block `depth` links below the start. Errors if a rule denies it.
-    pub(super) fn enter(&mut self, gateway: &Gateway, depth: usize, name: Vec<u8>, cid: Cid) -> Result<()> {
+    pub(super) fn enter(
+        &mut self,
+        gateway: &Gateway,
+        depth: usize,
+        name: Vec<u8>,
+        cid: Cid,
+    ) -> Result<()> {
         self.roots.truncate(self.start + depth);
-        self.names.truncate(self.roots.last().map_or(0, |(_, first)| *first));
+        self.names
+            .truncate(self.roots.last().map_or(0, |(_, first)| *first));
 
         if !name.is_empty() {
             self.names.push(name);
@@ -39,7 +50,11 @@ impl Ancestry {
     }
 
     fn check(&self, gateway: &Gateway) -> Result<()> {
-        let near = self.roots.iter().rev().filter(|(_, first)| self.names.len() - first <= MAX_RULE_NAMES);
+        let near = self
+            .roots
+            .iter()
+            .rev()
+            .filter(|(_, first)| self.names.len() - first <= MAX_RULE_NAMES);
         for (root, first) in near.take(MAX_RULE_BLOCKS) {
             match root {
                 Root::Cid(folder) => gateway.check_path(folder, &self.names[*first..])?,

@@ -63,8 +63,12 @@ pub fn car(
     let walk = match options.scope {
         Scope::Block => Walk::None,
         Scope::Entity(bytes) => match NodeKind::of(&cid, block)?.0 {
-            NodeKind::File { size } if options.duplicates => Walk::File(FileWalk::new(cid, bytes.within(size))),
-            NodeKind::File { size } => Walk::File(FileWalk::new(cid, bytes.within(size)).without_repeats()),
+            NodeKind::File { size } if options.duplicates => {
+                Walk::File(FileWalk::new(cid, bytes.within(size)))
+            }
+            NodeKind::File { size } => {
+                Walk::File(FileWalk::new(cid, bytes.within(size)).without_repeats())
+            }
             NodeKind::ShardedDirectory => Walk::Shards(ShardWalk::new(cid, None)),
             _ => Walk::None,
         },
@@ -76,12 +80,21 @@ pub fn car(
     if matches!(walk, Walk::None) {
         path.push(cid);
     }
-    let walk = CarWalk { reader, path: path.into_iter(), walk, sent: (!options.duplicates).then(CidSet::default) };
+    let walk = CarWalk {
+        reader,
+        path: path.into_iter(),
+        walk,
+        sent: (!options.duplicates).then(CidSet::default),
+    };
     let sections = stream::try_unfold(walk, |mut walk| async move {
         let section = walk.next_section().await;
         section.map(|section| Some((stream::iter(section?.map(Ok)), walk)))
     });
-    Ok(join_small(stream::iter([Ok(car::header(&[cid]).into())]).chain(sections.try_flatten()).boxed()))
+    Ok(join_small(
+        stream::iter([Ok(car::header(&[cid]).into())])
+            .chain(sections.try_flatten())
+            .boxed(),
+    ))
 }
 
 impl CarWalk {
@@ -103,7 +116,9 @@ impl CarWalk {
         }
         match &mut self.walk {
             Walk::None => {}
-            Walk::File(walk) => return Ok(walk.next(reader).await?.map(|next| (next.cid, next.block))),
+            Walk::File(walk) => {
+                return Ok(walk.next(reader).await?.map(|next| (next.cid, next.block)));
+            }
             Walk::Shards(walk) => {
                 while let Some(item) = walk.next(reader).await? {
                     if let ShardItem::Shard(cid, block) = item {
@@ -121,7 +136,14 @@ impl CarWalk {
                         ancestry.enter(&reader.gateway, above, name, cid)?;
                     }
                     let block = reader.get(&cid).await?;
-                    let link = |(cid, name)| Link { cid, weight: None, place: Place { depth: depth + 1, name } };
+                    let link = |(cid, name)| Link {
+                        cid,
+                        weight: None,
+                        place: Place {
+                            depth: depth + 1,
+                            name,
+                        },
+                    };
                     stack.push(named_links(reader, &cid, &block)?.into_iter().map(link))?;
                     return Ok(Some((cid, block)));
                 }
@@ -145,20 +167,39 @@ fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Ve
         return Ok(links);
     }
     if codec != Codec::DagPb {
-        return Ok(dag::links(cid, block)?.into_iter().map(|cid| (cid, Vec::new())).collect());
+        return Ok(dag::links(cid, block)?
+            .into_iter()
+            .map(|cid| (cid, Vec::new()))
+            .collect());
     }
 
     let PbNode { links, data } = PbNode::decode_shared(block)?;
-    let fanout = data.and_then(|data| UnixFs::decode(&data).ok()?.fanout).filter(|fanout| *fanout > 0);
+    let fanout = data
+        .and_then(|data| UnixFs::decode(&data).ok()?.fanout)
+        .filter(|fanout| *fanout > 0);
     let digits = fanout.map_or(0, |fanout| slot_digits(fanout as usize));
-    let name = |name: &[u8]| name.iter().skip(digits).take(MAX_NAME_BYTES).copied().collect();
-    Ok(links.iter().map(|link| (link.cid, name(&link.name))).collect())
+    let name = |name: &[u8]| {
+        name.iter()
+            .skip(digits)
+            .take(MAX_NAME_BYTES)
+            .copied()
+            .collect()
+    };
+    Ok(links
+        .iter()
+        .map(|link| (link.cid, name(&link.name)))
+        .collect())
 }
 
 /// Adds the links in the value at `path`, each with its keys and indexes as `a/0/b/`. The decoders limit the depth.
 fn collect_links(value: &Ipld, path: &[u8], links: &mut Vec<(Cid, Vec<u8>)>) {
     let below = |key: &str| -> Vec<u8> {
-        path.iter().chain(key.as_bytes()).chain(b"/").take(MAX_KEY_PATH_BYTES).copied().collect()
+        path.iter()
+            .chain(key.as_bytes())
+            .chain(b"/")
+            .take(MAX_KEY_PATH_BYTES)
+            .copied()
+            .collect()
     };
     match value {
         Ipld::Link(cid) => links.push((**cid, path.to_vec())),

@@ -39,7 +39,10 @@ pub(super) struct ShardWalk {
 
 impl ShardWalk {
     pub fn new(root: Cid, after: Option<&[u8]>) -> Self {
-        ShardWalk { stack: Stack::new(root, Place::Shard(Vec::new())), after: after.map(hash_name) }
+        ShardWalk {
+            stack: Stack::new(root, Place::Shard(Vec::new())),
+            after: after.map(hash_name),
+        }
     }
 
     /// The number of links that it holds.
@@ -54,7 +57,9 @@ impl ShardWalk {
                 self.open(&cid, &block, &slots)?;
                 Some(ShardItem::Shard(cid, block))
             }
-            Some((cid, Place::Entry { name, tsize })) => Some(ShardItem::Entry(DirEntry { name, cid, tsize })),
+            Some((cid, Place::Entry { name, tsize })) => {
+                Some(ShardItem::Entry(DirEntry { name, cid, tsize }))
+            }
             None => None,
         })
     }
@@ -68,16 +73,25 @@ impl ShardWalk {
                 check_limit("bytes of a name", entry.name.len(), MAX_NAME_BYTES)?;
             }
         }
-        let start: Vec<usize> =
-            (0..=slots.len()).map_while(|level| slot_at(self.after?, shard.fanout(), level)).collect();
+        let start: Vec<usize> = (0..=slots.len())
+            .map_while(|level| slot_at(self.after?, shard.fanout(), level))
+            .collect();
         let link = |(number, slot)| match slot {
             Slot::Shard { cid, .. } => {
                 let slots = [slots, &[number]].concat();
-                (slots >= start).then_some(Link { cid, weight: Some(0), place: Place::Shard(slots) })
+                (slots >= start).then_some(Link {
+                    cid,
+                    weight: Some(0),
+                    place: Place::Shard(slots),
+                })
             }
             Slot::Entry(DirEntry { name, cid, tsize }) => {
                 let is_later = self.after.is_none_or(|after| hash_name(&name) > after);
-                is_later.then_some(Link { cid, weight: None, place: Place::Entry { name, tsize } })
+                is_later.then_some(Link {
+                    cid,
+                    weight: None,
+                    place: Place::Entry { name, tsize },
+                })
             }
         };
         let links: Vec<_> = shard.numbered().filter_map(link).collect();
@@ -86,7 +100,12 @@ impl ShardWalk {
 }
 
 /// Up to `limit` entries after the one with that name: by name, or by hash if the directory is sharded.
-pub async fn page(reader: &Reader, cid: Cid, after: Option<&[u8]>, limit: usize) -> Result<Vec<DirEntry>> {
+pub async fn page(
+    reader: &Reader,
+    cid: Cid,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<Vec<DirEntry>> {
     match entries(&cid, &reader.get(&cid).await?) {
         Err(DagError::Sharded { .. }) => {}
         listed => {

@@ -63,7 +63,9 @@ impl Reader {
         self.gateway.node.deny_list().check_block(cid)?;
         let block = self.pass(cid).await?;
         if let Some(pin) = &self.pin {
-            self.gateway.pinned.cover(pin, crate::dag::links(cid, &block).unwrap_or_default());
+            self.gateway
+                .pinned
+                .cover(pin, crate::dag::links(cid, &block).unwrap_or_default());
         }
         Ok(block)
     }
@@ -80,7 +82,10 @@ impl Reader {
     }
 
     fn with_prefetch(self, root: Cid) -> Self {
-        Reader { blocks: self.blocks.with_prefetch(root), ..self }
+        Reader {
+            blocks: self.blocks.with_prefetch(root),
+            ..self
+        }
     }
 }
 
@@ -110,13 +115,33 @@ struct Stack<T> {
 impl<T> Stack<T> {
     fn new(root: Cid, place: T) -> Self {
         let mut links = LinkWalk::new(Repeats::Visit).with_limit(MAX_PENDING_LINKS);
-        links.add_root(root, Queued { weight: None, place, fetch: None });
-        Stack { links, visiting: None, fetches: 0 }
+        links.add_root(
+            root,
+            Queued {
+                weight: None,
+                place,
+                fetch: None,
+            },
+        );
+        Stack {
+            links,
+            visiting: None,
+            fetches: 0,
+        }
     }
 
     /// Adds the links of a node, in their order.
     fn push(&mut self, links: impl Iterator<Item = Link<T>>) -> Result<()> {
-        let links = links.map(|Link { cid, weight, place }| (cid, Queued { weight, place, fetch: None }));
+        let links = links.map(|Link { cid, weight, place }| {
+            (
+                cid,
+                Queued {
+                    weight,
+                    place,
+                    fetch: None,
+                },
+            )
+        });
         Ok(self.links.follow_noted(links)?)
     }
 
@@ -135,7 +160,9 @@ impl<T> Stack<T> {
             }
             ahead = ahead.saturating_add(weight);
             if link.fetch.is_none() {
-                let Some(started) = reader.blocks.fetch_ahead(*cid) else { break };
+                let Some(started) = reader.blocks.fetch_ahead(*cid) else {
+                    break;
+                };
                 link.fetch = Some(started);
                 self.fetches += 1;
             }
@@ -146,7 +173,12 @@ impl<T> Stack<T> {
 
 fn check_limit(what: &'static str, count: usize, limit: usize) -> Result<()> {
     if count > limit {
-        return Err(DagError::TooLarge { what, count: count as u64, limit: limit as u64 }.into());
+        return Err(DagError::TooLarge {
+            what,
+            count: count as u64,
+            limit: limit as u64,
+        }
+        .into());
     }
     Ok(())
 }

@@ -35,16 +35,28 @@ impl NodeKind {
     /// The kind, with the recorded mode and time.
     pub fn of(cid: &Cid, block: &Bytes) -> Result<(Self, Attributes), DagError> {
         let node = match Codec::from(cid.codec()) {
-            Codec::Raw => return Ok((NodeKind::File { size: block.len() as u64 }, Attributes::default())),
+            Codec::Raw => {
+                return Ok((
+                    NodeKind::File {
+                        size: block.len() as u64,
+                    },
+                    Attributes::default(),
+                ));
+            }
             Codec::DagPb => pb::data(block)?.and_then(|data| UnixFs::decode(&data).ok()),
             _ => None,
         };
-        let Some(node) = node else { return Ok((NodeKind::Other, Attributes::default())) };
+        let Some(node) = node else {
+            return Ok((NodeKind::Other, Attributes::default()));
+        };
         let (attributes, data) = (node.attributes(), node.data.unwrap_or_default());
         let kind = match node.kind {
-            DataType::File | DataType::Raw => {
-                NodeKind::File { size: node.blocksizes.into_iter().fold(data.len() as u64, u64::saturating_add) }
-            }
+            DataType::File | DataType::Raw => NodeKind::File {
+                size: node
+                    .blocksizes
+                    .into_iter()
+                    .fold(data.len() as u64, u64::saturating_add),
+            },
             DataType::Symlink => NodeKind::Symlink { target: data },
             DataType::Directory => NodeKind::Directory,
             DataType::HamtShard => NodeKind::ShardedDirectory,
@@ -74,14 +86,23 @@ pub struct Trail {
 impl Reader {
     /// Follows names from `root` through directories and IPLD nodes.
     pub async fn resolve(&self, root: Cid, names: &[Vec<u8>]) -> Result<Trail> {
-        let mut trail = Trail { cid: root, is_inside: false, parents: Vec::new(), proof: Vec::new() };
+        let mut trail = Trail {
+            cid: root,
+            is_inside: false,
+            parents: Vec::new(),
+            proof: Vec::new(),
+        };
         loop {
             let (cid, left) = (trail.cid, &names[trail.parents.len()..]);
             // A rule for a path holds wherever its root is linked, and may allow one entry of a denied folder.
             self.gateway.check_path(&cid, left)?;
-            let Some(name) = left.first() else { return Ok(trail) };
-            let no_entry =
-                |at: usize| GatewayError::NoEntry { parent: shown(&root, &names[..at]), name: printable(&names[at]) };
+            let Some(name) = left.first() else {
+                return Ok(trail);
+            };
+            let no_entry = |at: usize| GatewayError::NoEntry {
+                parent: shown(&root, &names[..at]),
+                name: printable(&names[at]),
+            };
             match Codec::from(cid.codec()) {
                 Codec::DagPb => {
                     let found = self.find(cid, name, &mut trail.proof).await?;
@@ -92,7 +113,9 @@ impl Reader {
                     let node = codec::decode(codec, &self.pass(&cid).await?)?;
                     let mut value = &node;
                     for name in left {
-                        let next = std::str::from_utf8(name).ok().and_then(|name| value.step(name));
+                        let next = std::str::from_utf8(name)
+                            .ok()
+                            .and_then(|name| value.step(name));
                         value = next.ok_or_else(|| no_entry(trail.parents.len()))?;
                         trail.parents.push(cid);
                         if let Ipld::Link(target) = value {
@@ -116,8 +139,13 @@ impl Reader {
             proof.push(cid);
             if level == 0 {
                 let PbNode { links, data } = PbNode::decode_shared(&block)?;
-                if !data.is_some_and(|data| UnixFs::decode(&data).is_ok_and(|node| node.kind == DataType::HamtShard)) {
-                    return Ok(links.iter().find(|link| link.name == name).map(|link| link.cid));
+                if !data.is_some_and(|data| {
+                    UnixFs::decode(&data).is_ok_and(|node| node.kind == DataType::HamtShard)
+                }) {
+                    return Ok(links
+                        .iter()
+                        .find(|link| link.name == name)
+                        .map(|link| link.cid));
                 }
             }
             match Shard::decode(&cid, &block)?.find(name, level) {
@@ -132,5 +160,7 @@ impl Reader {
 
 /// A path for a message.
 fn shown(root: &Cid, names: &[Vec<u8>]) -> String {
-    names.iter().fold(format!("/ipfs/{root}"), |path, name| path + "/" + &printable(name))
+    names.iter().fold(format!("/ipfs/{root}"), |path, name| {
+        path + "/" + &printable(name)
+    })
 }

@@ -60,11 +60,17 @@ pub fn tar(reader: Reader, ancestry: Ancestry, root: Cid, name: &[u8]) -> Pieces
         has_symlinks: false,
         has_relative_names: false,
     };
-    join_small(stream::try_unfold(Some(walk), next_item).try_flatten().boxed())
+    join_small(
+        stream::try_unfold(Some(walk), next_item)
+            .try_flatten()
+            .boxed(),
+    )
 }
 
 async fn next_item(walk: Option<TarWalk>) -> Result<Option<(Pieces, Option<TarWalk>)>> {
-    let Some(mut walk) = walk else { return Ok(None) };
+    let Some(mut walk) = walk else {
+        return Ok(None);
+    };
     tokio::task::consume_budget().await;
     let Some((cid, path)) = walk.next_entry().await? else {
         walk.writer.finish(&mut walk.buffer);
@@ -87,9 +93,13 @@ impl TarWalk {
             };
             if let Some((cid, name)) = entry {
                 let (kept, name) = locate(directory.path.len(), &name)?;
-                self.ancestry.enter(&self.reader.gateway, above.len(), name.to_vec(), cid)?;
+                self.ancestry
+                    .enter(&self.reader.gateway, above.len(), name.to_vec(), cid)?;
                 self.has_relative_names |= kept < directory.path.len();
-                return Ok(Some((cid, [&directory.path[..kept], &[name.to_vec()]].concat())));
+                return Ok(Some((
+                    cid,
+                    [&directory.path[..kept], &[name.to_vec()]].concat(),
+                )));
             }
             self.open.pop();
         }
@@ -103,22 +113,41 @@ impl TarWalk {
         self.check(&path)?;
         let event = match &kind {
             NodeKind::File { size } => TreeEvent::File { path, size: *size },
-            NodeKind::Symlink { target } => TreeEvent::Symlink { path, target: target.to_vec() },
+            NodeKind::Symlink { target } => TreeEvent::Symlink {
+                path,
+                target: target.to_vec(),
+            },
             NodeKind::Directory => self.enter(plain_entries(block, path.len())?, path),
-            NodeKind::ShardedDirectory => self.enter(Entries::Sharded(ShardWalk::new(cid, None)), path),
-            NodeKind::Other => return Err(GatewayError::NotAcceptable { found: "an IPLD node", wanted: "tar" }),
+            NodeKind::ShardedDirectory => {
+                self.enter(Entries::Sharded(ShardWalk::new(cid, None)), path)
+            }
+            NodeKind::Other => {
+                return Err(GatewayError::NotAcceptable {
+                    found: "an IPLD node",
+                    wanted: "tar",
+                });
+            }
         };
-        attributes.mtime.get_or_insert(((time::unix_ms() / 1000) as i64, 0));
-        self.writer.write(TreeEvent::Attributes(attributes), &mut self.buffer);
+        attributes
+            .mtime
+            .get_or_insert(((time::unix_ms() / 1000) as i64, 0));
+        self.writer
+            .write(TreeEvent::Attributes(attributes), &mut self.buffer);
         self.writer.write(event, &mut self.buffer);
         Ok(match kind {
-            NodeKind::File { size } => self.take_buffer().chain(file_bytes(self.reader.clone(), cid, 0..size)).boxed(),
+            NodeKind::File { size } => self
+                .take_buffer()
+                .chain(file_bytes(self.reader.clone(), cid, 0..size))
+                .boxed(),
             _ => self.take_buffer(),
         })
     }
 
     fn enter(&mut self, entries: Entries, path: Path) -> TreeEvent {
-        self.open.push(OpenDirectory { path: path.clone(), entries });
+        self.open.push(OpenDirectory {
+            path: path.clone(),
+            entries,
+        });
         TreeEvent::Dir { path }
     }
 
@@ -134,7 +163,11 @@ impl TarWalk {
             };
         }
         check_limit("levels of folders", self.open.len(), MAX_SEGMENTS)?;
-        check_limit("bytes of a path", path.iter().map(Vec::len).sum(), MAX_PATH_BYTES)?;
+        check_limit(
+            "bytes of a path",
+            path.iter().map(Vec::len).sum(),
+            MAX_PATH_BYTES,
+        )?;
         check_limit("links of a DAG waiting", pending, MAX_PENDING_LINKS)
     }
 
@@ -162,7 +195,9 @@ fn plain_entries(block: &Bytes, depth: usize) -> Result<Entries> {
 fn locate(mut depth: usize, name: &[u8]) -> Result<(usize, &[u8])> {
     let mut bare = name;
     while let Some(rest) = bare.strip_prefix(b"../") {
-        depth = depth.checked_sub(1).ok_or_else(|| bad_name(name, "it leads out of the archive"))?;
+        depth = depth
+            .checked_sub(1)
+            .ok_or_else(|| bad_name(name, "it leads out of the archive"))?;
         bare = rest;
     }
     check_entry(bare)?;
@@ -170,5 +205,9 @@ fn locate(mut depth: usize, name: &[u8]) -> Result<(usize, &[u8])> {
 }
 
 fn bad_name(name: &[u8], reason: &'static str) -> GatewayError {
-    DagError::BadName { name: printable(name), reason }.into()
+    DagError::BadName {
+        name: printable(name),
+        reason,
+    }
+    .into()
 }

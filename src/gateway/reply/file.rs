@@ -60,49 +60,93 @@ fn piece(bytes: impl Into<Bytes>) -> Pieces {
 
 impl Reply<'_> {
     /// A UnixFS file, or the target of a symbolic link.
-    pub(super) async fn file(&self, mut head: Head, found: Found, name: Option<&[u8]>) -> Result<Response> {
+    pub(super) async fn file(
+        &self,
+        mut head: Head,
+        found: Found,
+        name: Option<&[u8]>,
+    ) -> Result<Response> {
         // A name may move to an older file.
         if self.freshness == Freshness::Immutable
             && let Some((seconds @ 1..=MAX_DATE_SECONDS, _)) = found.attributes.mtime
         {
-            head.set(header::LAST_MODIFIED, httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds as u64)));
+            head.set(
+                header::LAST_MODIFIED,
+                httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds as u64)),
+            );
         }
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
         let (root, wanted) = (found.trail.cid, &self.wanted);
-        let (name, renamed) = (name.map(String::from_utf8_lossy), wanted.filename.as_deref());
-        let format = wanted.format.filter(|_| !wanted.is_negotiated).map(|format| format.media_type());
+        let (name, renamed) = (
+            name.map(String::from_utf8_lossy),
+            wanted.filename.as_deref(),
+        );
+        let format = wanted
+            .format
+            .filter(|_| !wanted.is_negotiated)
+            .map(|format| format.media_type());
         // Otherwise a link with `filename` could make a page of any text file on a site's origin.
-        let named = format.or_else(|| [name.as_deref(), renamed].into_iter().flatten().find_map(media_type::by_name));
+        let named = format.or_else(|| {
+            [name.as_deref(), renamed]
+                .into_iter()
+                .flatten()
+                .find_map(media_type::by_name)
+        });
         let (source, named) = match UnixFsNode::decode(&root, &found.block)? {
-            UnixFsNode::File(file) if file.children.is_empty() => (Source::Memory(file.data), named),
-            UnixFsNode::File(file) => (Source::File { root, size: file.size }, named),
+            UnixFsNode::File(file) if file.children.is_empty() => {
+                (Source::Memory(file.data), named)
+            }
+            UnixFsNode::File(file) => (
+                Source::File {
+                    root,
+                    size: file.size,
+                },
+                named,
+            ),
             UnixFsNode::Symlink(target) => (Source::Memory(target.into()), Some("inode/symlink")),
             UnixFsNode::Directory(_) => {
-                return Err(GatewayError::NotAcceptable { found: "a folder", wanted: "a file" });
+                return Err(GatewayError::NotAcceptable {
+                    found: "a folder",
+                    wanted: "a file",
+                });
             }
         };
         let media_type = match (named, &source) {
             (Some(named), _) => named,
             (None, Source::Memory(bytes)) => media_type::sniff(bytes),
-            (None, Source::File { size, .. }) => self.sniff(root, &self.ranges(&head, *size)?).await?,
+            (None, Source::File { size, .. }) => {
+                self.sniff(root, &self.ranges(&head, *size)?).await?
+            }
         };
         head.set(header::CONTENT_TYPE, media_type::with_charset(media_type));
         if wanted.download || renamed.is_some() {
-            let name = renamed.map(Cow::from).or(name).unwrap_or_else(|| root.to_string().into());
-            head.set(header::CONTENT_DISPOSITION, disposition(wanted.download, &name));
+            let name = renamed
+                .map(Cow::from)
+                .or(name)
+                .unwrap_or_else(|| root.to_string().into());
+            head.set(
+                header::CONTENT_DISPOSITION,
+                disposition(wanted.download, &name),
+            );
         }
         self.send(head, source).await
     }
 
     /// The type of a file by its first block, which is not fetched for a later range.
     async fn sniff(&self, root: Cid, ranges: &[Range<u64>]) -> Result<&'static str> {
-        let (mut reader, is_later) = (self.reader.clone(), ranges.first().is_some_and(|range| range.start > 0));
+        let (mut reader, is_later) = (
+            self.reader.clone(),
+            ranges.first().is_some_and(|range| range.start > 0),
+        );
         if is_later {
             reader.blocks = reader.gateway.stored.block_reader(root);
         }
-        match file_bytes(reader, root, 0..SNIFF_BYTES as u64).try_next().await {
+        match file_bytes(reader, root, 0..SNIFF_BYTES as u64)
+            .try_next()
+            .await
+        {
             Err(_) if is_later => Ok(media_type::UNKNOWN),
             start => Ok(media_type::sniff(&start?.unwrap_or_default())),
         }
@@ -111,9 +155,13 @@ impl Reply<'_> {
     /// The requested ranges; none for the whole. A malformed header is ignored (RFC 9110).
     fn ranges(&self, head: &Head, size: u64) -> Result<Vec<Range<u64>>> {
         let headers = &self.request.headers;
-        let text = header_text(headers, header::RANGE).filter(|_| size > 0 && head.allows_range(headers));
+        let text =
+            header_text(headers, header::RANGE).filter(|_| size > 0 && head.allows_range(headers));
         match text.map(|text| parse_range_header(text)?.validate(size)) {
-            Some(Ok(ranges)) => Ok(ranges.into_iter().map(|range| *range.start()..range.end() + 1).collect()),
+            Some(Ok(ranges)) => Ok(ranges
+                .into_iter()
+                .map(|range| *range.start()..range.end() + 1)
+                .collect()),
             Some(Err(RangeUnsatisfiableError::Unsatisfiable)) => Err(GatewayError::Range { size }),
             _ => Ok(Vec::new()),
         }
@@ -137,24 +185,36 @@ impl Reply<'_> {
                 Ok(head.with_bytes(bytes))
             }
             source => {
-                head.headers.insert(header::CONTENT_LENGTH, (range.end - range.start).into());
+                head.headers
+                    .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
                 self.stream(head, source.pieces(&self.reader, range)).await
             }
         }
     }
 
-    async fn send_parts(&self, mut head: Head, source: &Source, ranges: &[Range<u64>]) -> Result<Response> {
+    async fn send_parts(
+        &self,
+        mut head: Head,
+        source: &Source,
+        ranges: &[Range<u64>],
+    ) -> Result<Response> {
         let boundary = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
-        let media_type = header_text(&head.headers, header::CONTENT_TYPE).unwrap_or(media_type::UNKNOWN);
+        let media_type =
+            header_text(&head.headers, header::CONTENT_TYPE).unwrap_or(media_type::UNKNOWN);
         let mut parts = Vec::new();
         for range in ranges {
             let bytes = content_range(range, source.size());
-            parts.push(piece(format!("--{boundary}\r\nContent-Type: {media_type}\r\nContent-Range: {bytes}\r\n\r\n")));
+            parts.push(piece(format!(
+                "--{boundary}\r\nContent-Type: {media_type}\r\nContent-Range: {bytes}\r\n\r\n"
+            )));
             parts.extend([source.pieces(&self.reader, range.clone()), piece("\r\n")]);
         }
         parts.push(piece(format!("--{boundary}--\r\n")));
         head.status = StatusCode::PARTIAL_CONTENT;
-        head.set(header::CONTENT_TYPE, format!("multipart/byteranges; boundary={boundary}"));
+        head.set(
+            header::CONTENT_TYPE,
+            format!("multipart/byteranges; boundary={boundary}"),
+        );
         self.stream(head, concatenate(parts)).await
     }
 }

@@ -36,7 +36,10 @@ impl Reply<'_> {
         match format {
             Format::Car => {
                 let duplicates = if car.duplicates { "y" } else { "n" };
-                let media_type = format!("{}; version=1; order=dfs; dups={duplicates}", format.media_type());
+                let media_type = format!(
+                    "{}; version=1; order=dfs; dups={duplicates}",
+                    format.media_type()
+                );
                 head.set(header::CONTENT_TYPE, media_type);
                 head.set(header::ETAG, car_tag(&trail, car));
             }
@@ -49,9 +52,19 @@ impl Reply<'_> {
         }
         let block = self.reader.get(&cid).await?;
         let pieces = match format {
-            Format::Car => read::car(self.reader.clone(), self.ancestry(&trail), &trail, &block, car)?,
+            Format::Car => read::car(
+                self.reader.clone(),
+                self.ancestry(&trail),
+                &trail,
+                &block,
+                car,
+            )?,
             Format::Tar => {
-                let name = self.path.segments.last().map_or(self.path.root_text.as_bytes(), Vec::as_slice);
+                let name = self
+                    .path
+                    .segments
+                    .last()
+                    .map_or(self.path.root_text.as_bytes(), Vec::as_slice);
                 read::tar(self.reader.clone(), self.ancestry(&trail), cid, name)
             }
             _ => return self.send(head, Source::Memory(block)).await,
@@ -69,7 +82,9 @@ impl Reply<'_> {
         }
 
         let format = match (codec, self.wanted.format) {
-            (Codec::Json, None) | (Codec::Json | Codec::DagJson, Some(Format::Json)) => Format::Json,
+            (Codec::Json, None) | (Codec::Json | Codec::DagJson, Some(Format::Json)) => {
+                Format::Json
+            }
             (_, None) if accepts_html(self.request) && !self.wanted.download => {
                 let head = self.page_head(&trail, "DagIndex", 0);
                 if head.is_cached_by(&self.request.headers) {
@@ -77,12 +92,17 @@ impl Reply<'_> {
                 }
                 return Ok(head.with_page(pages::node(&self.links(), &trail.cid, &block)));
             }
-            (Codec::Cbor, None) | (Codec::Cbor | Codec::DagCbor, Some(Format::Cbor)) => Format::Cbor,
+            (Codec::Cbor, None) | (Codec::Cbor | Codec::DagCbor, Some(Format::Cbor)) => {
+                Format::Cbor
+            }
             (Codec::DagJson, None | Some(Format::DagJson)) => Format::DagJson,
             (Codec::DagCbor, None | Some(Format::DagCbor)) => Format::DagCbor,
             (_, wanted) => {
                 let found = codec::names::codec(codec.code()).unwrap_or("an unknown codec");
-                return Err(GatewayError::NotAcceptable { found, wanted: wanted.map_or("a file", Format::name) });
+                return Err(GatewayError::NotAcceptable {
+                    found,
+                    wanted: wanted.map_or("a file", Format::name),
+                });
             }
         };
         let head = self.format_head(&trail, format);
@@ -93,9 +113,20 @@ impl Reply<'_> {
     }
 
     fn ancestry(&self, trail: &Trail) -> Ancestry {
-        let names = self.via.iter().map(|name| (Root::Name(name.clone()), self.base.segments.len()));
-        let folders = trail.parents.iter().chain([&trail.cid]).map(|cid| Root::Cid(*cid)).zip(0..);
-        Ancestry::new(self.below_base(&self.path.segments), names.chain(folders).collect())
+        let names = self
+            .via
+            .iter()
+            .map(|name| (Root::Name(name.clone()), self.base.segments.len()));
+        let folders = trail
+            .parents
+            .iter()
+            .chain([&trail.cid])
+            .map(|cid| Root::Cid(*cid))
+            .zip(0..);
+        Ancestry::new(
+            self.below_base(&self.path.segments),
+            names.chain(folders).collect(),
+        )
     }
 
     fn format_head(&self, trail: &Trail, format: Format) -> Head {
@@ -103,10 +134,17 @@ impl Reply<'_> {
         describe(&mut head, &self.wanted, format, &trail.cid.to_string());
         if self.wanted.is_negotiated {
             // The URL under which a cache can keep this representation apart from the others.
-            let duplicates = if self.wanted.car.duplicates { "&car-dups=y" } else { "" };
+            let duplicates = if self.wanted.car.duplicates {
+                "&car-dups=y"
+            } else {
+                ""
+            };
             let (path, query) = (self.links().own(), self.url.query);
             let separator = if query.is_empty() { "" } else { "&" };
-            let location = format!("{path}?format={}{duplicates}{separator}{query}", format.name());
+            let location = format!(
+                "{path}?format={}{duplicates}{separator}{query}",
+                format.name()
+            );
             head.set_url(header::CONTENT_LOCATION, &location);
         }
         head
@@ -121,13 +159,26 @@ pub(super) async fn ipns_record(
     wanted: &Wanted,
 ) -> Result<Response> {
     let (Root::Name(name @ Name::Key(key)), []) = (&path.root, path.segments.as_slice()) else {
-        return Err(GatewayError::BadRequest("only /ipns/KEY, without a path, has an IPNS record".into()));
+        return Err(GatewayError::BadRequest(
+            "only /ipns/KEY, without a path, has an IPNS record".into(),
+        ));
     };
     gateway.check_name(name, &[])?;
-    let names = if is_only_if_cached(request) { &gateway.names.local() } else { &gateway.names };
+    let names = if is_only_if_cached(request) {
+        &gateway.names.local()
+    } else {
+        &gateway.names
+    };
     let record = gateway.look_up(name, || names.get(*key)).await?;
-    let valid_ms = u64::try_from(record.expires().as_millisecond()).unwrap_or(0).saturating_sub(time::unix_ms());
-    let freshness = Freshness::For(record.ttl().min(names.max_ttl()).min(Duration::from_millis(valid_ms)));
+    let valid_ms = u64::try_from(record.expires().as_millisecond())
+        .unwrap_or(0)
+        .saturating_sub(time::unix_ms());
+    let freshness = Freshness::For(
+        record
+            .ttl()
+            .min(names.max_ttl())
+            .min(Duration::from_millis(valid_ms)),
+    );
     let mut head = Head::cached(&fingerprint(record.bytes()), freshness);
     if head.is_cached_by(&request.headers) {
         return Ok(head.not_modified());
@@ -138,9 +189,15 @@ pub(super) async fn ipns_record(
 
 /// Sets the type and the file name of a format.
 fn describe(head: &mut Head, wanted: &Wanted, format: Format, stem: &str) {
-    let name = wanted.filename.clone().unwrap_or_else(|| format!("{stem}.{}", format.extension()));
+    let name = wanted
+        .filename
+        .clone()
+        .unwrap_or_else(|| format!("{stem}.{}", format.extension()));
     let is_attachment = wanted.download || !matches!(format, Format::Json | Format::DagJson);
-    head.set(header::CONTENT_DISPOSITION, disposition(is_attachment, &name));
+    head.set(
+        header::CONTENT_DISPOSITION,
+        disposition(is_attachment, &name),
+    );
     head.set_exact_type(format.media_type());
 }
 

@@ -38,7 +38,10 @@ pub struct Head {
 
 impl Head {
     pub fn new(status: StatusCode) -> Self {
-        Head { status, headers: HeaderMap::with_capacity(20) }
+        Head {
+            status,
+            headers: HeaderMap::with_capacity(20),
+        }
     }
 
     /// A successful response with this entity tag.
@@ -53,7 +56,10 @@ impl Head {
         let name = header::CACHE_CONTROL;
         match freshness {
             Freshness::Immutable => self.set_static(name, "public, max-age=29030400, immutable"),
-            Freshness::Generated => self.set_static(name, "public, max-age=604800, stale-while-revalidate=2678400"),
+            Freshness::Generated => self.set_static(
+                name,
+                "public, max-age=604800, stale-while-revalidate=2678400",
+            ),
             Freshness::For(ttl) => self.set(name, format!("public, max-age={}", ttl.as_secs())),
             Freshness::Unknown => drop(self.headers.remove(name)),
         }
@@ -71,7 +77,10 @@ impl Head {
     }
 
     pub fn set_url(&mut self, name: HeaderName, url: &str) {
-        self.set(name, utf8_percent_encode(url, const { &CONTROLS.add(b' ').add(b'\\') }).to_string());
+        self.set(
+            name,
+            utf8_percent_encode(url, const { &CONTROLS.add(b' ').add(b'\\') }).to_string(),
+        );
     }
 
     /// Sets a type that browsers must not replace by a guess.
@@ -85,25 +94,40 @@ impl Head {
         fn opaque(tag: &[u8]) -> &[u8] {
             tag.strip_prefix(b"W/").unwrap_or(tag)
         }
-        let Some(own) = self.headers.get(header::ETAG).filter(|_| self.status.is_success()) else { return false };
+        let Some(own) = self
+            .headers
+            .get(header::ETAG)
+            .filter(|_| self.status.is_success())
+        else {
+            return false;
+        };
         if !request.contains_key(header::IF_NONE_MATCH) {
             let since = request.get(header::IF_MODIFIED_SINCE);
             return since.is_some() && since == self.headers.get(header::LAST_MODIFIED);
         }
         let lists = request.get_all(header::IF_NONE_MATCH).into_iter();
-        let mut tags = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
+        let mut tags = lists
+            .flat_map(|list| list.as_bytes().split(|byte| *byte == b','))
+            .map(<[u8]>::trim_ascii);
         tags.any(|tag| tag == b"*" || opaque(tag) == opaque(own.as_bytes()))
     }
 
     /// Whether a `Range` applies: the client's other parts are of this response.
     pub fn allows_range(&self, request: &HeaderMap) -> bool {
-        let is_own =
-            |value| [header::ETAG, header::LAST_MODIFIED].iter().any(|own| self.headers.get(own) == Some(value));
+        let is_own = |value| {
+            [header::ETAG, header::LAST_MODIFIED]
+                .iter()
+                .any(|own| self.headers.get(own) == Some(value))
+        };
         self.status.is_success() && request.get(header::IF_RANGE).is_none_or(is_own)
     }
 
     pub fn not_modified(self) -> Response {
-        Head { status: StatusCode::NOT_MODIFIED, ..self }.with_body(Body::empty())
+        Head {
+            status: StatusCode::NOT_MODIFIED,
+            ..self
+        }
+        .with_body(Body::empty())
     }
 
     /// With a page of the gateway, in which no script runs.
@@ -117,7 +141,8 @@ impl Head {
     }
 
     pub fn with_bytes(mut self, bytes: Bytes) -> Response {
-        self.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
+        self.headers
+            .insert(header::CONTENT_LENGTH, bytes.len().into());
         self.with_body(bytes.into())
     }
 
@@ -130,8 +155,16 @@ impl Head {
 
 /// Leaves out headers that only describe the path, until a reverse proxy takes the others.
 pub fn fit_for_proxies(headers: &mut HeaderMap) {
-    for optional in [IPFS_URI, header::CONTENT_LOCATION, X_IPFS_ROOTS, X_IPFS_PATH] {
-        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len()).sum();
+    for optional in [
+        IPFS_URI,
+        header::CONTENT_LOCATION,
+        X_IPFS_ROOTS,
+        X_IPFS_PATH,
+    ] {
+        let bytes: usize = headers
+            .iter()
+            .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len())
+            .sum();
         if bytes <= MAX_HEADER_BYTES {
             return;
         }
@@ -143,6 +176,13 @@ pub fn fit_for_proxies(headers: &mut HeaderMap) {
 pub fn disposition(is_attachment: bool, name: &str) -> String {
     let name = name.replace(|c: char| c.is_control() || matches!(c, '/' | '\\'), "_");
     let ascii = name.replace(|c: char| !c.is_ascii() || matches!(c, '"' | '%' | ';'), "_");
-    let kind = if is_attachment { "attachment" } else { "inline" };
-    format!("{kind}; filename=\"{ascii}\"; filename*=UTF-8''{}", utf8_percent_encode(&name, UNRESERVED))
+    let kind = if is_attachment {
+        "attachment"
+    } else {
+        "inline"
+    };
+    format!(
+        "{kind}; filename=\"{ascii}\"; filename*=UTF-8''{}",
+        utf8_percent_encode(&name, UNRESERVED)
+    )
 }

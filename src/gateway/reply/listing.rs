@@ -32,22 +32,41 @@ impl Reply<'_> {
         let mut rows = Vec::with_capacity(entries.len());
         for entry in entries {
             tokio::task::consume_budget().await;
-            rows.push(Row { kind: self.stored_kind(&entry).await, entry });
+            rows.push(Row {
+                kind: self.stored_kind(&entry).await,
+                entry,
+            });
         }
-        let head = self.page_head(&directory.trail, "DirIndex", rows.iter().filter(|row| row.kind.is_none()).count());
+        let head = self.page_head(
+            &directory.trail,
+            "DirIndex",
+            rows.iter().filter(|row| row.kind.is_none()).count(),
+        );
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
         let is_sharded = directory.kind == NodeKind::ShardedDirectory;
-        let listing = Listing { cid, rows, is_sharded, is_first: after.is_none(), next };
+        let listing = Listing {
+            cid,
+            rows,
+            is_sharded,
+            is_first: after.is_none(),
+            next,
+        };
         Ok(head.with_page(pages::listing(&self.links(), listing)))
     }
 
     /// The headers of a generated page. One with `unknown` entries changes when their blocks arrive.
     pub(super) fn page_head(&self, trail: &Trail, kind: &str, unknown: usize) -> Head {
-        let mut head = self.head(trail, |cid| format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION")));
+        let mut head = self.head(trail, |cid| {
+            format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION"))
+        });
         if self.freshness == Freshness::Immutable {
-            head.set_freshness(if unknown == 0 { Freshness::Generated } else { Freshness::Unknown });
+            head.set_freshness(if unknown == 0 {
+                Freshness::Generated
+            } else {
+                Freshness::Unknown
+            });
         }
         head
     }
@@ -63,10 +82,14 @@ impl Reply<'_> {
         if bytes > LEAF_BYTES && blocks.links(cid).await.ok()??.is_empty() {
             return Some(NodeKind::File { size: bytes.into() });
         }
-        Some(match NodeKind::of(cid, &blocks.get(cid).await.ok()??).ok()?.0 {
-            // A slice would keep the whole block.
-            NodeKind::Symlink { target } => NodeKind::Symlink { target: target.iter().take(255).copied().collect() },
-            kind => kind,
-        })
+        Some(
+            match NodeKind::of(cid, &blocks.get(cid).await.ok()??).ok()?.0 {
+                // A slice would keep the whole block.
+                NodeKind::Symlink { target } => NodeKind::Symlink {
+                    target: target.iter().take(255).copied().collect(),
+                },
+                kind => kind,
+            },
+        )
     }
 }

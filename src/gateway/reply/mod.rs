@@ -72,10 +72,20 @@ pub async fn content(
     path: &ContentPath,
     mount: &Mount,
 ) -> Result<Response> {
-    if mount.shares_origin() && request.headers.contains_key("service-worker") && !is_below_root(url) {
-        return Err(GatewayError::BadRequest("a service worker here would control all content on this host".into()));
+    if mount.shares_origin()
+        && request.headers.contains_key("service-worker")
+        && !is_below_root(url)
+    {
+        return Err(GatewayError::BadRequest(
+            "a service worker here would control all content on this host".into(),
+        ));
     }
-    let accept: Vec<_> = request.headers.get_all(header::ACCEPT).iter().flat_map(|value| value.to_str()).collect();
+    let accept: Vec<_> = request
+        .headers
+        .get_all(header::ACCEPT)
+        .iter()
+        .flat_map(|value| value.to_str())
+        .collect();
     let wanted = Wanted::parse(url.query, &accept.join(","))?;
     if wanted.format == Some(Format::IpnsRecord) {
         return formats::ipns_record(gateway, request, path, &wanted).await;
@@ -85,16 +95,32 @@ pub async fn content(
         Root::Cid(cid) => (DagPath::from(*cid), Vec::new(), Freshness::Immutable),
         Root::Name(name) => {
             gateway.check_name(name, &path.segments)?;
-            let names = if only_if_cached { &gateway.names.local() } else { &gateway.names };
+            let names = if only_if_cached {
+                &gateway.names.local()
+            } else {
+                &gateway.names
+            };
             let resolved = gateway.look_up(name, || names.resolve(name)).await?;
-            (resolved.path, resolved.via, resolved.ttl.map_or(Freshness::Unknown, Freshness::For))
+            (
+                resolved.path,
+                resolved.via,
+                resolved.ttl.map_or(Freshness::Unknown, Freshness::For),
+            )
         }
     };
 
-    let content = if only_if_cached { &gateway.stored } else { &gateway.content };
+    let content = if only_if_cached {
+        &gateway.stored
+    } else {
+        &gateway.content
+    };
     // A member has chosen this root, which may be a file in a pinned folder.
     let is_granted = matches!(mount, Mount::Link(_)) && gateway.node.is_private();
-    let pin = if is_granted { None } else { check_served(gateway, content, base.root).await? };
+    let pin = if is_granted {
+        None
+    } else {
+        check_served(gateway, content, base.root).await?
+    };
     let reader = Reader {
         gateway: gateway.clone(),
         blocks: content.block_reader(base.root),
@@ -102,7 +128,20 @@ pub async fn content(
         reports_links: pin.is_some() && wanted.is_part_of_dag(),
     };
 
-    let mut response = Reply { request, url, path, mount, wanted, base, via, freshness, reader, pin }.respond().await?;
+    let mut response = Reply {
+        request,
+        url,
+        path,
+        mount,
+        wanted,
+        base,
+        via,
+        freshness,
+        reader,
+        pin,
+    }
+    .respond()
+    .await?;
     if freshness != Freshness::Immutable && response.status().is_success() {
         set_modified_now(&mut response);
     }
@@ -112,7 +151,9 @@ pub async fn content(
 /// Dates content under a name by its resolution. The date validates no request: a name may move twice in a second.
 fn set_modified_now(response: &mut Response) {
     let now = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()));
-    response.headers_mut().insert(header::LAST_MODIFIED, now.parse().expect("a date is ASCII"));
+    response
+        .headers_mut()
+        .insert(header::LAST_MODIFIED, now.parse().expect("a date is ASCII"));
 }
 
 /// Whether the URL has a slash after `/ipfs/CID`, which limits the scope of a service worker to that root.
@@ -127,11 +168,20 @@ async fn check_served(gateway: &Gateway, content: &Content, root: Cid) -> Result
         // Clients test a gateway with the empty identity block, `bafkqaaa`.
         _ if is_inline && root.hash().size() == 0 => Ok(None),
         // Its content comes from the visitor, and not from the store.
-        Serve::Local if is_inline && content.pinned(&root)?.is_none() => Err(GatewayError::NotStored(Box::new(root))),
+        Serve::Local if is_inline && content.pinned(&root)?.is_none() => {
+            Err(GatewayError::NotStored(Box::new(root)))
+        }
         Serve::All | Serve::Local => Ok(None),
         Serve::Cluster => {
-            let online = gateway.node.online().map_err(|_| GatewayError::Cluster(None))?;
-            gateway.pinned.pin_of(&online.cluster, content, root).await.map(Some)
+            let online = gateway
+                .node
+                .online()
+                .map_err(|_| GatewayError::Cluster(None))?;
+            gateway
+                .pinned
+                .pin_of(&online.cluster, content, root)
+                .await
+                .map(Some)
         }
     }
 }
@@ -155,23 +205,42 @@ impl Reply<'_> {
             // Many HTTP libraries accept JSON by default.
             (_, Some(Format::Json)) if self.wanted.is_negotiated => {}
             _ if self.wanted.is_negotiated && self.wanted.accepts_page => {}
-            (_, Some(format)) => return Err(GatewayError::NotAcceptable { found: "UnixFS", wanted: format.name() }),
+            (_, Some(format)) => {
+                return Err(GatewayError::NotAcceptable {
+                    found: "UnixFS",
+                    wanted: format.name(),
+                });
+            }
         }
         if found.kind.is_directory() {
             return Box::pin(self.directory(found)).await;
         }
-        self.file(self.head(&found.trail, str::to_owned), found, names.last().map(Vec::as_slice)).await
+        self.file(
+            self.head(&found.trail, str::to_owned),
+            found,
+            names.last().map(Vec::as_slice),
+        )
+        .await
     }
 
     /// Resolves a path below the request's root.
     async fn resolve(&self, names: &[Vec<u8>]) -> Result<Trail> {
-        self.via.iter().try_for_each(|name| self.reader.gateway.check_name(name, names))?;
-        self.reader.resolve(self.base.root, &self.below_base(names)).await
+        self.via
+            .iter()
+            .try_for_each(|name| self.reader.gateway.check_name(name, names))?;
+        self.reader
+            .resolve(self.base.root, &self.below_base(names))
+            .await
     }
 
     /// The same path from the root CID on: a name may stand for a path.
     fn below_base(&self, names: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        self.base.segments.iter().map(|name| name.clone().into_bytes()).chain(names.iter().cloned()).collect()
+        self.base
+            .segments
+            .iter()
+            .map(|name| name.clone().into_bytes())
+            .chain(names.iter().cloned())
+            .collect()
     }
 
     async fn find(&self, names: &[Vec<u8>]) -> Result<Found> {
@@ -181,7 +250,12 @@ impl Reply<'_> {
         }
         let block = self.reader.get(&trail.cid).await?;
         let (kind, attributes) = NodeKind::of(&trail.cid, &block)?;
-        Ok(Found { trail, block, kind, attributes })
+        Ok(Found {
+            trail,
+            block,
+            kind,
+            attributes,
+        })
     }
 
     /// The headers that all representations have. `tag` makes the entity tag of the CID at the end of the path.
@@ -189,19 +263,35 @@ impl Reply<'_> {
         let (cid, rest, root) = (trail.cid.to_string(), self.path.rest(), &self.path.root);
         let mut head = Head::cached(&tag(&cid), self.freshness);
         let parents = trail.parents.iter().skip(self.base.segments.len());
-        head.set(headers::X_IPFS_ROOTS, parents.map(|parent| parent.to_string() + ",").chain([cid]).collect());
-        head.set(headers::IPFS_URI, [root.namespace(), "://", &root.canonical(), &rest].concat());
+        head.set(
+            headers::X_IPFS_ROOTS,
+            parents
+                .map(|parent| parent.to_string() + ",")
+                .chain([cid])
+                .collect(),
+        );
+        head.set(
+            headers::IPFS_URI,
+            [root.namespace(), "://", &root.canonical(), &rest].concat(),
+        );
         head.set(headers::X_IPFS_PATH, self.path.prefix() + &rest);
         head
     }
 
     fn links(&self) -> Links<'_> {
-        Links { path: self.path, mount: self.mount, host: self.url.host }
+        Links {
+            path: self.path,
+            mount: self.mount,
+            host: self.url.host,
+        }
     }
 
     /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of the path to them.
     async fn page_reader(&self, trail: &Trail) -> Result<Reader> {
-        let reader = Reader { reports_links: self.pin.is_some(), ..self.reader.clone() };
+        let reader = Reader {
+            reports_links: self.pin.is_some(),
+            ..self.reader.clone()
+        };
         if reader.reports_links {
             for cid in &trail.proof {
                 reader.pass(cid).await?;
@@ -244,16 +334,24 @@ pub fn redirect(status: StatusCode, location: &str) -> Response {
 
 /// An error as a page for browsers, otherwise as text.
 pub fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response {
-    let is_missing = matches!(error, GatewayError::NotStored(_) | GatewayError::NotPinned(_) | GatewayError::Name(_));
-    let status =
-        if is_missing && is_only_if_cached(request) { StatusCode::PRECONDITION_FAILED } else { error.status() };
+    let is_missing = matches!(
+        error,
+        GatewayError::NotStored(_) | GatewayError::NotPinned(_) | GatewayError::Name(_)
+    );
+    let status = if is_missing && is_only_if_cached(request) {
+        StatusCode::PRECONDITION_FAILED
+    } else {
+        error.status()
+    };
     tracing::debug!(%status, path = url.path, ?error, "a request to the gateway failed");
     let mut head = Head::new(status);
     head.set_static(header::CACHE_CONTROL, "no-store");
     match error {
         GatewayError::Method => drop(head.headers.insert(header::ALLOW, METHODS)),
         GatewayError::Range { size } => head.set(header::CONTENT_RANGE, format!("bytes */{size}")),
-        _ if matches!(status.as_u16(), 429 | 502..=504) => head.set_static(header::RETRY_AFTER, "10"),
+        _ if matches!(status.as_u16(), 429 | 502..=504) => {
+            head.set_static(header::RETRY_AFTER, "10")
+        }
         _ => {}
     }
     if accepts_html(request) {
@@ -268,5 +366,6 @@ fn accepts_html(request: &Parts) -> bool {
 }
 
 fn is_only_if_cached(request: &Parts) -> bool {
-    header_text(&request.headers, header::CACHE_CONTROL).is_some_and(|value| value.contains("only-if-cached"))
+    header_text(&request.headers, header::CACHE_CONTROL)
+        .is_some_and(|value| value.contains("only-if-cached"))
 }

@@ -23,31 +23,51 @@ impl Reply<'_> {
         // Relative links need the slash. `go get` reads the page at the path of its module.
         let is_go_get = self.url.query.split('&').any(|pair| pair == "go-get=1");
         if !self.path.has_trailing_slash && !is_go_get {
-            return Ok(self.redirect(StatusCode::MOVED_PERMANENTLY, &self.url.with_query(self.links().folder())));
+            return Ok(self.redirect(
+                StatusCode::MOVED_PERMANENTLY,
+                &self.url.with_query(self.links().folder()),
+            ));
         }
         match self.file_in(&self.path.segments, INDEX).await? {
-            Some((index, _)) => self.file(self.head(&directory.trail, str::to_owned), index, Some(INDEX)).await,
+            Some((index, _)) => {
+                self.file(
+                    self.head(&directory.trail, str::to_owned),
+                    index,
+                    Some(INDEX),
+                )
+                .await
+            }
             None => self.listing(&directory).await,
         }
     }
 
     /// The response of the first rule that matches a missing path.
     pub(super) async fn apply_redirects(&self) -> Result<Option<Response>> {
-        let Some((file, size)) = self.file_in(&[], REDIRECTS).await? else { return Ok(None) };
+        let Some((file, size)) = self.file_in(&[], REDIRECTS).await? else {
+            return Ok(None);
+        };
         if size > MAX_BYTES {
-            return Err(GatewayError::Redirects(format!("redirects file size cannot exceed {MAX_BYTES} bytes")));
+            return Err(GatewayError::Redirects(format!(
+                "redirects file size cannot exceed {MAX_BYTES} bytes"
+            )));
         }
-        let (mut pieces, mut text) = (file_bytes(self.reader.clone(), file.trail.cid, 0..size), Vec::new());
+        let (mut pieces, mut text) = (
+            file_bytes(self.reader.clone(), file.trail.cid, 0..size),
+            Vec::new(),
+        );
         while let Some(piece) = pieces.try_next().await? {
             text.extend_from_slice(&piece);
         }
-        let matched = redirects::parse(&text)?
-            .iter()
-            .find_map(|rule| Some((rule.status, rule.target(&self.path.segments, self.path.has_trailing_slash)?)));
+        let matched = redirects::parse(&text)?.iter().find_map(|rule| {
+            Some((
+                rule.status,
+                rule.target(&self.path.segments, self.path.has_trailing_slash)?,
+            ))
+        });
         match matched {
-            Some((status, target)) if status.is_redirection() => {
-                Ok(Some(self.redirect(status, &redirects::merge_query(&target, self.url.query))))
-            }
+            Some((status, target)) if status.is_redirection() => Ok(Some(
+                self.redirect(status, &redirects::merge_query(&target, self.url.query)),
+            )),
             Some((status, target)) => self.rewrite(status, &target).await.map(Some),
             None => Ok(None),
         }
@@ -61,8 +81,12 @@ impl Reply<'_> {
             names.push(INDEX.to_vec());
             found = self.find(&names).await?;
         }
-        let head = Head { status, ..self.head(&found.trail, str::to_owned) };
-        self.file(head, found, names.last().map(Vec::as_slice)).await
+        let head = Head {
+            status,
+            ..self.head(&found.trail, str::to_owned)
+        };
+        self.file(head, found, names.last().map(Vec::as_slice))
+            .await
     }
 
     /// Without a lifetime, browsers would keep a permanent redirect after the name has moved on.
@@ -76,7 +100,12 @@ impl Reply<'_> {
     /// The file of this name in a folder, with its size.
     async fn file_in(&self, folder: &[Vec<u8>], name: &[u8]) -> Result<Option<(Found, u64)>> {
         match self.find(&[folder, &[name.to_vec()]].concat()).await {
-            Ok(found @ Found { kind: NodeKind::File { size }, .. }) => Ok(Some((found, size))),
+            Ok(
+                found @ Found {
+                    kind: NodeKind::File { size },
+                    ..
+                },
+            ) => Ok(Some((found, size))),
             Ok(_) | Err(GatewayError::NoEntry { .. }) => Ok(None),
             Err(error) => Err(error),
         }

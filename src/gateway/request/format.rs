@@ -20,8 +20,16 @@ pub enum Format {
 }
 
 impl Format {
-    const ALL: [Format; 8] =
-        [Self::Raw, Self::Car, Self::Tar, Self::Json, Self::Cbor, Self::DagJson, Self::DagCbor, Self::IpnsRecord];
+    const ALL: [Format; 8] = [
+        Self::Raw,
+        Self::Car,
+        Self::Tar,
+        Self::Json,
+        Self::Cbor,
+        Self::DagJson,
+        Self::DagCbor,
+        Self::IpnsRecord,
+    ];
 
     fn spellings(self) -> (&'static str, &'static str, &'static str) {
         match self {
@@ -32,7 +40,11 @@ impl Format {
             Self::Cbor => ("cbor", "application/cbor", "cbor"),
             Self::DagJson => ("dag-json", "application/vnd.ipld.dag-json", "json"),
             Self::DagCbor => ("dag-cbor", "application/vnd.ipld.dag-cbor", "cbor"),
-            Self::IpnsRecord => ("ipns-record", "application/vnd.ipfs.ipns-record", "ipns-record"),
+            Self::IpnsRecord => (
+                "ipns-record",
+                "application/vnd.ipfs.ipns-record",
+                "ipns-record",
+            ),
         }
     }
 
@@ -72,7 +84,10 @@ impl EntityBytes {
 
     fn parse(text: &str) -> Option<Self> {
         let (from, to) = text.split_once(':')?;
-        let (from, to) = (from.parse().ok()?, if to == "*" { -1 } else { to.parse().ok()? });
+        let (from, to) = (
+            from.parse().ok()?,
+            if to == "*" { -1 } else { to.parse().ok()? },
+        );
         (from <= to || (from < 0) != (to < 0)).then_some(EntityBytes { from, to })
     }
 
@@ -112,16 +127,26 @@ impl Wanted {
     pub fn parse(query: &str, accept: &str) -> Result<Self> {
         let mut pairs = url::form_urlencoded::parse(query.as_bytes()).collect::<Vec<_>>();
         pairs.retain(|(_, value)| !value.is_empty());
-        let parameter = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| &**value);
-        let named = Format::ALL.into_iter().find(|format| parameter("format") == Some(format.name()));
+        let parameter = |name: &str| {
+            pairs
+                .iter()
+                .find(|(key, _)| key == name)
+                .map(|(_, value)| &**value)
+        };
+        let named = Format::ALL
+            .into_iter()
+            .find(|format| parameter("format") == Some(format.name()));
         let html = weight_of(accept, "text/html");
-        let accepted = preferred(accept, named).filter(|(_, item)| named.is_some() || weight(item) >= html);
+        let accepted =
+            preferred(accept, named).filter(|(_, item)| named.is_some() || weight(item) >= html);
         let format = named.or(accepted.map(|(format, _)| format));
         let car = match format {
             Some(Format::Car) => car_options(parameter, accepted.map_or("", |(_, item)| item))?,
             _ => CarOptions::default(),
         };
-        let after = query.split('&').find_map(|pair| pair.strip_prefix("after="));
+        let after = query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix("after="));
         Ok(Wanted {
             format,
             is_negotiated: named != format,
@@ -141,16 +166,28 @@ impl Wanted {
 
 /// Listings encode the non-ASCII characters of `filename` twice, as Kubo's do and the conformance tests demand.
 fn decode_filename(name: &str) -> String {
-    let decoded = percent_decode_str(name).decode_utf8().ok().filter(|decoded| name.is_ascii() && !decoded.is_ascii());
-    decoded.as_deref().unwrap_or(name).chars().take(255).collect()
+    let decoded = percent_decode_str(name)
+        .decode_utf8()
+        .ok()
+        .filter(|decoded| name.is_ascii() && !decoded.is_ascii());
+    decoded
+        .as_deref()
+        .unwrap_or(name)
+        .chars()
+        .take(255)
+        .collect()
 }
 
 /// The item of `Accept` with the highest weight among those of a known format, or of `only` that one.
 fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
     let (mut best, mut best_weight) = (None, 0.0);
     for item in accept.split(',') {
-        let format = Format::ALL.into_iter().find(|format| has_type(item, format.media_type()));
-        let Some(format) = format.filter(|format| only.is_none_or(|only| only == *format)) else { continue };
+        let format = Format::ALL
+            .into_iter()
+            .find(|format| has_type(item, format.media_type()));
+        let Some(format) = format.filter(|format| only.is_none_or(|only| only == *format)) else {
+            continue;
+        };
         let weight = weight(item);
         if weight > best_weight {
             (best, best_weight) = (Some((format, item)), weight);
@@ -160,43 +197,71 @@ fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
 }
 
 fn has_type(item: &str, media_type: &str) -> bool {
-    item.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media_type)
+    item.split(';')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .eq_ignore_ascii_case(media_type)
 }
 
 fn weight(item: &str) -> f32 {
-    item_parameter(item, "q").and_then(|weight| weight.parse().ok()).unwrap_or(1.0)
+    item_parameter(item, "q")
+        .and_then(|weight| weight.parse().ok())
+        .unwrap_or(1.0)
 }
 
 /// 0 for a type that `Accept` does not list.
 fn weight_of(accept: &str, media_type: &str) -> f32 {
-    accept.split(',').find(|item| has_type(item, media_type)).map_or(0.0, weight)
+    accept
+        .split(',')
+        .find(|item| has_type(item, media_type))
+        .map_or(0.0, weight)
 }
 
 fn item_parameter<'a>(item: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = item.split(';').filter_map(|pair| pair.split_once('='));
-    pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().trim_matches('"'))
+    pairs
+        .find(|(key, _)| key.trim().eq_ignore_ascii_case(name))
+        .map(|(_, value)| value.trim().trim_matches('"'))
 }
 
-fn car_options<'a>(parameter: impl Fn(&str) -> Option<&'a str>, accepted: &'a str) -> Result<CarOptions> {
-    let wrong = |name: &str, allowed: &str| GatewayError::BadRequest(format!("{name} must be {allowed}"));
+fn car_options<'a>(
+    parameter: impl Fn(&str) -> Option<&'a str>,
+    accepted: &'a str,
+) -> Result<CarOptions> {
+    let wrong =
+        |name: &str, allowed: &str| GatewayError::BadRequest(format!("{name} must be {allowed}"));
     let choice = |name: &str, allowed: &[&str]| {
         let in_query = format!("car-{name}");
         match parameter(&in_query).or_else(|| item_parameter(accepted, name)) {
-            Some(value) if !allowed.contains(&value) => Err(wrong(&in_query, &allowed.join(" or "))),
+            Some(value) if !allowed.contains(&value) => {
+                Err(wrong(&in_query, &allowed.join(" or ")))
+            }
             value => Ok(value),
         }
     };
     choice("version", &["1"])?;
     choice("order", &["dfs", "unk"])?;
-    let scope = match (parameter("dag-scope"), parameter("entity-bytes").map(EntityBytes::parse)) {
-        (_, Some(None)) => return Err(wrong("entity-bytes", "FIRST:LAST or FIRST:*, in ascending order")),
+    let scope = match (
+        parameter("dag-scope"),
+        parameter("entity-bytes").map(EntityBytes::parse),
+    ) {
+        (_, Some(None)) => {
+            return Err(wrong(
+                "entity-bytes",
+                "FIRST:LAST or FIRST:*, in ascending order",
+            ));
+        }
         (None | Some("entity"), Some(Some(bytes))) => Scope::Entity(bytes),
         (Some("entity"), None) => Scope::Entity(EntityBytes::WHOLE),
         (Some("block"), _) => Scope::Block,
         (None | Some("all"), _) => Scope::All,
         (Some(_), _) => return Err(wrong("dag-scope", "block, entity or all")),
     };
-    Ok(CarOptions { scope, duplicates: choice("dups", &["y", "n"])? == Some("y") })
+    Ok(CarOptions {
+        scope,
+        duplicates: choice("dups", &["y", "n"])? == Some("y"),
+    })
 }
 
 #[cfg(test)]
@@ -206,19 +271,37 @@ mod tests {
     #[test]
     fn the_query_wins_and_then_the_highest_weight() {
         let accept = "application/vnd.ipld.car; dups=y; q=0.5, application/vnd.ipld.raw, */*";
-        let wanted = |query| Wanted::parse(query, accept).map(|wanted| (wanted.format, wanted.car.duplicates)).ok();
+        let wanted = |query| {
+            Wanted::parse(query, accept)
+                .map(|wanted| (wanted.format, wanted.car.duplicates))
+                .ok()
+        };
         assert_eq!(wanted(""), Some((Some(Format::Raw), false)));
         assert_eq!(wanted("format=car"), Some((Some(Format::Car), true)));
-        assert_eq!(wanted("format=car&car-dups=n"), Some((Some(Format::Car), false)));
+        assert_eq!(
+            wanted("format=car&car-dups=n"),
+            Some((Some(Format::Car), false))
+        );
         assert_eq!(wanted("format=car&car-version=2"), None);
-        assert_eq!(Wanted::parse("format=webp&dag-scope=x", "application/x-tar;q=0").unwrap().format, None);
+        assert_eq!(
+            Wanted::parse("format=webp&dag-scope=x", "application/x-tar;q=0")
+                .unwrap()
+                .format,
+            None
+        );
     }
 
     #[test]
     fn entity_bytes_are_inclusive_and_cut_to_the_file() {
         let within = |text| EntityBytes::parse(text).map(|bytes| bytes.within(100));
         let expected = [0..1, 95..100, 0..98, 10..100, 100..100, 0..0].map(Some);
-        assert_eq!(["0:0", "-5:*", "-999:-3", "10:999", "200:*", "0:-999"].map(within), expected);
-        assert_eq!(["5:4", "-1:-2", "*:1", "7"].map(within), [None, None, None, None]);
+        assert_eq!(
+            ["0:0", "-5:*", "-999:-3", "10:999", "200:*", "0:-999"].map(within),
+            expected
+        );
+        assert_eq!(
+            ["5:4", "-1:-2", "*:1", "7"].map(within),
+            [None, None, None, None]
+        );
     }
 }

@@ -61,16 +61,24 @@ pub enum Route {
 pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
     let (name, port) = url.name_and_port()?;
     if let Some(path) = without_dots(url.path) {
-        return Ok(Route::Redirect(StatusCode::TEMPORARY_REDIRECT, url.with_query(path)));
+        return Ok(Route::Redirect(
+            StatusCode::TEMPORARY_REDIRECT,
+            url.with_query(path),
+        ));
     }
 
-    let listed = hosts.known.iter().map(|(known, kind)| (known.as_str(), *kind));
+    let listed = hosts
+        .known
+        .iter()
+        .map(|(known, kind)| (known.as_str(), *kind));
     let known = listed.chain([("localhost", HostKind::Subdomain)]);
     if let Some((_, kind)) = known.clone().find(|(known, _)| *known == name) {
         return url.route_as(kind);
     }
     for (domain, _) in known.filter(|(_, kind)| *kind == HostKind::Subdomain) {
-        let labels = name.strip_suffix(domain).and_then(|labels| labels.strip_suffix('.')?.rsplit_once('.'));
+        let labels = name
+            .strip_suffix(domain)
+            .and_then(|labels| labels.strip_suffix('.')?.rsplit_once('.'));
         if let Some((label, namespace @ ("ipfs" | "ipns"))) = labels {
             return url.route_subdomain(namespace, label, format!("{domain}{port}"));
         }
@@ -93,7 +101,9 @@ impl Url<'_> {
             let path = ContentPath::new(Root::parse("ipns", name)?, name, self.path)?;
             return Ok(Route::Content(Box::new(path), Mount::DnsLink));
         }
-        let Some((namespace @ ("ipfs" | "ipns"), below)) = self.path.trim_start_matches('/').split_once('/') else {
+        let Some((namespace @ ("ipfs" | "ipns"), below)) =
+            self.path.trim_start_matches('/').split_once('/')
+        else {
             return Ok(Route::Other);
         };
         if below.is_empty() {
@@ -104,14 +114,20 @@ impl Url<'_> {
             (namespace, below.trim_start_matches('/').split_once('/'))
         {
             let path = content_path(meant, below)?;
-            return Ok(Route::Redirect(StatusCode::MOVED_PERMANENTLY, self.with_query(path.prefix() + &path.rest())));
+            return Ok(Route::Redirect(
+                StatusCode::MOVED_PERMANENTLY,
+                self.with_query(path.prefix() + &path.rest()),
+            ));
         }
 
         let path = content_path(namespace, below)?;
         Ok(match &path.root {
             _ if kind == HostKind::Subdomain => self.redirect_to_subdomain(&path, self.host)?,
             Root::Name(key @ Name::Key(_)) if path.root_text.starts_with(['1', 'Q']) => {
-                Route::Redirect(StatusCode::FOUND, self.with_query(format!("/ipns/{key}{}", path.rest())))
+                Route::Redirect(
+                    StatusCode::FOUND,
+                    self.with_query(format!("/ipns/{key}{}", path.rest())),
+                )
             }
             _ => Route::Content(Box::new(path), Mount::Path),
         })
@@ -119,27 +135,43 @@ impl Url<'_> {
 
     /// Appends the request's query.
     pub fn with_query(self, location: String) -> String {
-        if self.query.is_empty() { location } else { format!("{location}?{}", self.query) }
+        if self.query.is_empty() {
+            location
+        } else {
+            format!("{location}?{}", self.query)
+        }
     }
 
     /// The port includes its colon. Both become parts of links, so nothing else passes.
     fn name_and_port(&self) -> Result<(&str, &str)> {
-        let colon = self.host.rfind(':').filter(|at| self.host[at + 1..].bytes().all(|byte| byte.is_ascii_digit()));
+        let colon = self.host.rfind(':').filter(|at| {
+            self.host[at + 1..]
+                .bytes()
+                .all(|byte| byte.is_ascii_digit())
+        });
         let (name, port) = self.host.split_at(colon.unwrap_or(self.host.len()));
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._[]:".contains(&byte);
         if self.host.len() > 512 || !name.bytes().all(is_allowed) {
-            return Err(GatewayError::BadRequest("the Host header is malformed".into()));
+            return Err(GatewayError::BadRequest(
+                "the Host header is malformed".into(),
+            ));
         }
         Ok((name.strip_suffix('.').unwrap_or(name), port))
     }
 
     fn route_subdomain(self, namespace: &str, label: &str, gateway: String) -> Result<Route> {
         let root = match namespace {
-            "ipns" if !label.contains('.') && label.contains('-') => Root::parse(namespace, &domain_of(label))?,
+            "ipns" if !label.contains('.') && label.contains('-') => {
+                Root::parse(namespace, &domain_of(label))?
+            }
             _ => parse_root(namespace, label)?,
         };
         let is_domain = matches!(root, Root::Name(Name::Domain(_)));
-        let text = if is_domain { root.canonical() } else { label_of(&root)? };
+        let text = if is_domain {
+            root.canonical()
+        } else {
+            label_of(&root)?
+        };
         let path = ContentPath::new(root, &text, self.path)?;
         // One origin for each root.
         if !is_domain && text != label {
@@ -151,20 +183,34 @@ impl Url<'_> {
     fn redirect_to_subdomain(self, path: &ContentPath, gateway: &str) -> Result<Route> {
         let (scheme, rest) = (if self.https { "https" } else { "http" }, path.rest());
         let (label, namespace) = (label_of(&path.root)?, path.root.namespace());
-        let location = format!("{scheme}://{label}.{namespace}.{gateway}/{}", rest.trim_start_matches('/'));
-        Ok(Route::Redirect(StatusCode::MOVED_PERMANENTLY, self.with_query(location)))
+        let location = format!(
+            "{scheme}://{label}.{namespace}.{gateway}/{}",
+            rest.trim_start_matches('/')
+        );
+        Ok(Route::Redirect(
+            StatusCode::MOVED_PERMANENTLY,
+            self.with_query(location),
+        ))
     }
 
     /// `/ipfs/?uri=ipfs://…`, which browsers request for a registered protocol handler.
     fn route_uri(self) -> Result<Route> {
         let mut query = url::form_urlencoded::parse(self.query.as_bytes());
-        let Some((_, uri)) = query.find(|(name, _)| name == "uri") else { return Ok(Route::Other) };
-        let Some((namespace @ ("ipfs" | "ipns"), rest)) = uri.split_once("://") else {
-            return Err(GatewayError::BadRequest("uri must begin with ipfs:// or ipns://".into()));
+        let Some((_, uri)) = query.find(|(name, _)| name == "uri") else {
+            return Ok(Route::Other);
         };
-        let (below, query_and_fragment) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
+        let Some((namespace @ ("ipfs" | "ipns"), rest)) = uri.split_once("://") else {
+            return Err(GatewayError::BadRequest(
+                "uri must begin with ipfs:// or ipns://".into(),
+            ));
+        };
+        let (below, query_and_fragment) =
+            rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
         let path = content_path(namespace, below)?;
-        Ok(Route::Redirect(StatusCode::MOVED_PERMANENTLY, path.prefix() + &path.rest() + query_and_fragment))
+        Ok(Route::Redirect(
+            StatusCode::MOVED_PERMANENTLY,
+            path.prefix() + &path.rest() + query_and_fragment,
+        ))
     }
 }
 
@@ -189,22 +235,33 @@ fn parse_root(namespace: &str, text: &str) -> Result<Root> {
 fn label_of(root: &Root) -> Result<String> {
     let text = root.canonical();
     let (what, label) = match root {
-        Root::Cid(cid) if text.len() > MAX_LABEL_BYTES => {
-            ("CID", multibase::encode(Base::Base36Lower, Cid::new_v1(cid.codec(), *cid.hash()).to_bytes()))
-        }
+        Root::Cid(cid) if text.len() > MAX_LABEL_BYTES => (
+            "CID",
+            multibase::encode(
+                Base::Base36Lower,
+                Cid::new_v1(cid.codec(), *cid.hash()).to_bytes(),
+            ),
+        ),
         Root::Name(Name::Domain(_)) => ("domain", text.replace('-', "--").replace('.', "-")),
         _ => ("CID", text),
     };
     if label.len() > MAX_LABEL_BYTES {
         let limit = format!("{what} incompatible with DNS label length limit of {MAX_LABEL_BYTES}");
-        return Err(GatewayError::BadRequest(format!("{limit}; open {} on a path gateway", root.canonical())));
+        return Err(GatewayError::BadRequest(format!(
+            "{limit}; open {} on a path gateway",
+            root.canonical()
+        )));
     }
     Ok(label)
 }
 
 /// The domain in a label of [`label_of`].
 fn domain_of(label: &str) -> String {
-    label.split("--").map(|part| part.replace('-', ".")).collect::<Vec<_>>().join("-")
+    label
+        .split("--")
+        .map(|part| part.replace('-', "."))
+        .collect::<Vec<_>>()
+        .join("-")
 }
 
 #[cfg(test)]
@@ -218,8 +275,18 @@ mod tests {
         let url = url.replace("V0", V0).replace("V1", V1);
         let (url, query) = url.split_once('?').unwrap_or((&url, ""));
         let (host, path) = url.split_at(url.find('/').unwrap());
-        let text = match route(&Hosts::parse(hosts).unwrap(), Url { https: false, host, path, query }) {
-            Ok(Route::Content(path, mount)) => format!("{mount:?} {}{}", path.prefix(), path.rest()),
+        let text = match route(
+            &Hosts::parse(hosts).unwrap(),
+            Url {
+                https: false,
+                host,
+                path,
+                query,
+            },
+        ) {
+            Ok(Route::Content(path, mount)) => {
+                format!("{mount:?} {}{}", path.prefix(), path.rest())
+            }
             Ok(Route::Redirect(status, location)) => format!("{} {location}", status.as_u16()),
             Ok(Route::Unlisted(name)) => format!("look up {name}"),
             Ok(Route::Other) => "other".into(),
@@ -230,7 +297,11 @@ mod tests {
 
     #[test]
     fn hosts_and_paths_lead_to_content() {
-        let hosts = ["GW.example", "sub.example=subdomain", "site.example=dnslink"];
+        let hosts = [
+            "GW.example",
+            "sub.example=subdomain",
+            "site.example=dnslink",
+        ];
         for (url, expected) in [
             ("[::1]:80/ipfs/V0//a%20b/", "Path /ipfs/V0/a%20b/"),
             ("gw.example.:81/ipfs/V1/%ff", "Path /ipfs/V1/%FF"),
@@ -238,10 +309,22 @@ mod tests {
             ("gw.example/api/v0/id", "other"),
             ("gw.example/ipfs/?uri=ipfs://V0/a%23b", "301 /ipfs/V0/a#b"),
             ("gw.example/ipfs/?uri=https://other.example", "400"),
-            ("localhost:81/ipfs/V0/a?b=c", "301 http://V1.ipfs.localhost:81/a?b=c"),
-            ("sub.example/ipns/a-b.example", "301 http://a--b-example.ipns.sub.example/"),
-            ("a--b-example.ipns.sub.example/x", "Subdomain(\"sub.example\") /ipns/a-b.example/x"),
-            ("V1.ipfs.localhost:81/ipfs/V0", "Subdomain(\"localhost:81\") /ipfs/V1/ipfs/V0"),
+            (
+                "localhost:81/ipfs/V0/a?b=c",
+                "301 http://V1.ipfs.localhost:81/a?b=c",
+            ),
+            (
+                "sub.example/ipns/a-b.example",
+                "301 http://a--b-example.ipns.sub.example/",
+            ),
+            (
+                "a--b-example.ipns.sub.example/x",
+                "Subdomain(\"sub.example\") /ipns/a-b.example/x",
+            ),
+            (
+                "V1.ipfs.localhost:81/ipfs/V0",
+                "Subdomain(\"localhost:81\") /ipfs/V1/ipfs/V0",
+            ),
             ("site.example/ipfs/V0", "DnsLink /ipns/site.example/ipfs/V0"),
             ("V1.ipfs.gw.example/", "421"),
             ("V1.ipfs.notsub.example/", "421"),

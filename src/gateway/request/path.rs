@@ -13,10 +13,20 @@ use crate::{
 };
 
 /// Encodes all but the unreserved characters of RFC 3986.
-pub const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 /// The same for a path segment, with the exceptions that other gateways make.
-pub const SEGMENT: &AsciiSet =
-    &UNRESERVED.remove(b'$').remove(b'&').remove(b'+').remove(b',').remove(b':').remove(b'=').remove(b'@');
+pub const SEGMENT: &AsciiSet = &UNRESERVED
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b':')
+    .remove(b'=')
+    .remove(b'@');
 /// Longest CID or name. Some bases take quadratic time to decode.
 const MAX_ROOT_BYTES: usize = 512;
 
@@ -32,8 +42,12 @@ impl Root {
     pub fn parse(namespace: &str, text: &str) -> Result<Self> {
         let root = match namespace {
             _ if text.len() > MAX_ROOT_BYTES => Err("its root is too long".into()),
-            "ipfs" => cid::parse(text).map(Root::Cid).map_err(|error| error.to_string()),
-            _ => Name::parse(text).map(Root::Name).map_err(|error| error.to_string()),
+            "ipfs" => cid::parse(text)
+                .map(Root::Cid)
+                .map_err(|error| error.to_string()),
+            _ => Name::parse(text)
+                .map(Root::Name)
+                .map_err(|error| error.to_string()),
         };
         root.map_err(|reason| bad_path(&format!("/{namespace}/{text}"), reason))
     }
@@ -68,7 +82,12 @@ impl ContentPath {
     /// `rest` is the URL's path below the root.
     pub fn new(root: Root, root_text: &str, rest: &str) -> Result<Self> {
         let root_text = percent_encode(root_text.as_bytes(), SEGMENT).to_string();
-        Ok(ContentPath { root, root_text, segments: decode_segments(rest)?, has_trailing_slash: rest.ends_with('/') })
+        Ok(ContentPath {
+            root,
+            root_text,
+            segments: decode_segments(rest)?,
+            has_trailing_slash: rest.ends_with('/'),
+        })
     }
 
     /// `/ipfs/CID` or `/ipns/NAME`.
@@ -85,11 +104,19 @@ impl ContentPath {
 /// The names in a URL's path. Repeated slashes count as one.
 pub fn decode_segments(path: &str) -> Result<Vec<Vec<u8>>> {
     let decoded: Vec<u8> = percent_decode_str(path).collect();
-    let names = decoded.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+    let names = decoded
+        .split(|byte| *byte == b'/')
+        .filter(|name| !name.is_empty());
     if decoded.len() > MAX_PATH_BYTES || names.clone().count() > MAX_SEGMENTS {
-        return Err(bad_path(path, format!("it has more than {MAX_PATH_BYTES} bytes or {MAX_SEGMENTS} names")));
+        return Err(bad_path(
+            path,
+            format!("it has more than {MAX_PATH_BYTES} bytes or {MAX_SEGMENTS} names"),
+        ));
     }
-    names.clone().try_for_each(check_entry).map_err(|error| bad_path(path, error.to_string()))?;
+    names
+        .clone()
+        .try_for_each(check_entry)
+        .map_err(|error| bad_path(path, error.to_string()))?;
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
@@ -113,9 +140,19 @@ pub fn without_dots(path: &str) -> Option<String> {
 
 /// `/name/name`, percent-encoded.
 pub fn encode_segments(segments: &[impl AsRef<[u8]>]) -> String {
-    segments.iter().flat_map(|name| ["/"].into_iter().chain(percent_encode(name.as_ref(), SEGMENT))).collect()
+    segments
+        .iter()
+        .flat_map(|name| {
+            ["/"]
+                .into_iter()
+                .chain(percent_encode(name.as_ref(), SEGMENT))
+        })
+        .collect()
 }
 
 fn bad_path(path: &str, reason: String) -> GatewayError {
-    GatewayError::BadPath { path: path.chars().take(200).collect(), reason }
+    GatewayError::BadPath {
+        path: path.chars().take(200).collect(),
+        reason,
+    }
 }

@@ -46,7 +46,10 @@ pub struct RoutingApi {
 impl RoutingApi {
     /// `None` for a node without a network.
     pub fn new(node: &Node) -> Option<RoutingApi> {
-        Some(RoutingApi { dht: node.online().ok()?.net.dht().separate(), node: node.clone() })
+        Some(RoutingApi {
+            dht: node.online().ok()?.net.dht().separate(),
+            node: node.clone(),
+        })
     }
 
     /// Answers a request whose path begins with [`PREFIX`].
@@ -60,7 +63,9 @@ impl RoutingApi {
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         match route {
             _ if request.method == Method::OPTIONS => Ok(StatusCode::NO_CONTENT.into_response()),
-            "providers" if is_read => peers::reply(request, "Providers", self.providers(parse_cid(key)?).await).await,
+            "providers" if is_read => {
+                peers::reply(request, "Providers", self.providers(parse_cid(key)?).await).await
+            }
             "peers" if is_read => peers::reply(request, "Peers", self.peer(parse_peer(key)?)).await,
             "dht/closest/peers" if is_read => {
                 let of_cid = |_| parse_cid(key).map(|cid| cid.hash().to_bytes());
@@ -69,41 +74,70 @@ impl RoutingApi {
             }
             "ipns" if is_read => self.get_name(request, key).await,
             "ipns" if request.method == Method::PUT => self.put_name(request, key, body).await,
-            "providers" | "peers" | "dht/closest/peers" | "ipns" => {
-                Err((StatusCode::NOT_IMPLEMENTED, "this route does not support the method".into()))
-            }
+            "providers" | "peers" | "dht/closest/peers" | "ipns" => Err((
+                StatusCode::NOT_IMPLEMENTED,
+                "this route does not support the method".into(),
+            )),
             _ => {
                 let routes = "providers/CID, peers/PEER, ipns/NAME and dht/closest/peers/KEY";
-                Err((StatusCode::BAD_REQUEST, format!("the routes under {PREFIX} are {routes}")))
+                Err((
+                    StatusCode::BAD_REQUEST,
+                    format!("the routes under {PREFIX} are {routes}"),
+                ))
             }
         }
     }
 }
 
 fn parse_cid(text: &str) -> Result<Cid, Refusal> {
-    cid::decode_text(text).map_err(|why| (StatusCode::UNPROCESSABLE_ENTITY, format!("the path ends in no CID: {why}")))
+    cid::decode_text(text).map_err(|why| {
+        (
+            StatusCode::UNPROCESSABLE_ENTITY,
+            format!("the path ends in no CID: {why}"),
+        )
+    })
 }
 
 fn parse_peer(text: &str) -> Result<PeerId, Refusal> {
-    cids::peer_named(text).ok_or_else(|| (StatusCode::UNPROCESSABLE_ENTITY, "the path ends in no peer ID".into()))
+    cids::peer_named(text).ok_or_else(|| {
+        (
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "the path ends in no peer ID".into(),
+        )
+    })
 }
 
 /// Whether a header lists the media type, with a weight above 0.
 fn lists(request: &Parts, name: HeaderName, media_type: &str) -> bool {
-    let values = request.headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    let values = request
+        .headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|item| {
         let mut parts = item.split(';').map(str::trim);
-        let is_refusal = |part: &str| part.strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0f32));
-        parts.next().is_some_and(|listed| listed.eq_ignore_ascii_case(media_type)) && !parts.any(is_refusal)
+        let is_refusal = |part: &str| {
+            part.strip_prefix("q=")
+                .is_some_and(|weight| weight.parse() == Ok(0.0f32))
+        };
+        parts
+            .next()
+            .is_some_and(|listed| listed.eq_ignore_ascii_case(media_type))
+            && !parts.any(is_refusal)
     })
 }
 
 fn require_accept(request: &Parts, media_type: &str) -> Result<(), Refusal> {
-    let is_listed = [media_type, "application/*", "*/*"].iter().any(|range| lists(request, header::ACCEPT, range));
+    let is_listed = [media_type, "application/*", "*/*"]
+        .iter()
+        .any(|range| lists(request, header::ACCEPT, range));
     if is_listed || !request.headers.contains_key(header::ACCEPT) {
         return Ok(());
     }
-    Err((StatusCode::NOT_ACCEPTABLE, format!("retry with 'Accept: {media_type}'")))
+    Err((
+        StatusCode::NOT_ACCEPTABLE,
+        format!("retry with 'Accept: {media_type}'"),
+    ))
 }
 
 /// The date `later` from now.
@@ -113,6 +147,10 @@ fn http_date(later: Duration) -> String {
 
 fn cache_headers(fresh: Duration, stale: Duration) -> [(HeaderName, String); 2] {
     let (fresh, stale) = (fresh.as_secs(), stale.as_secs());
-    let control = format!("public, max-age={fresh}, stale-while-revalidate={stale}, stale-if-error={stale}");
-    [(header::CACHE_CONTROL, control), (header::LAST_MODIFIED, http_date(Duration::ZERO))]
+    let control =
+        format!("public, max-age={fresh}, stale-while-revalidate={stale}, stale-if-error={stale}");
+    [
+        (header::CACHE_CONTROL, control),
+        (header::LAST_MODIFIED, http_date(Duration::ZERO)),
+    ]
 }

@@ -12,7 +12,8 @@ use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use super::{
-    LOOKUP_TIMEOUT, MISS_TTL, Refusal, RoutingApi, cache_headers, http_date, lists, parse_peer, require_accept,
+    LOOKUP_TIMEOUT, MISS_TTL, Refusal, RoutingApi, cache_headers, http_date, lists, parse_peer,
+    require_accept,
 };
 use crate::{
     base::{HasKind, Kind, PeerId, time},
@@ -31,41 +32,85 @@ impl RoutingApi {
         let name = parse_peer(text).map_err(|(_, why)| (StatusCode::BAD_REQUEST, why))?;
         match self.node.deny_list().check(deny::Root::Key(&name), &[]) {
             Ok(()) => Ok(name),
-            Err(denied) => Err((StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE), denied.to_string())),
+            Err(denied) => Err((
+                StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE),
+                denied.to_string(),
+            )),
         }
     }
 
     pub(super) async fn get_name(&self, request: &Parts, name: &str) -> Result<Response, Refusal> {
         let name = self.allowed_name(name)?;
         require_accept(request, IPNS_RECORD)?;
-        match timeout(LOOKUP_TIMEOUT, self.node.names().without_routers().get(name)).await {
+        match timeout(
+            LOOKUP_TIMEOUT,
+            self.node.names().without_routers().get(name),
+        )
+        .await
+        {
             Ok(Ok(record)) => Ok(record_reply(&record, self.node.names().max_ttl())),
-            Ok(Err(error)) if matches!(error.kind(), Kind::Busy | Kind::Corrupt | Kind::Bug) => Err(refusal(&error)),
+            Ok(Err(error)) if matches!(error.kind(), Kind::Busy | Kind::Corrupt | Kind::Bug) => {
+                Err(refusal(&error))
+            }
             // Clients tell it from a record by its type (IPIP-513).
             _ => Ok((cache_headers(MISS_TTL, MISS_TTL), "no record was found").into_response()),
         }
     }
 
-    pub(super) async fn put_name(&self, request: &Parts, name: &str, body: Body) -> Result<Response, Refusal> {
+    pub(super) async fn put_name(
+        &self,
+        request: &Parts,
+        name: &str,
+        body: Body,
+    ) -> Result<Response, Refusal> {
         let name = self.allowed_name(name)?;
         if !lists(request, header::CONTENT_TYPE, IPNS_RECORD) {
-            return Err((StatusCode::NOT_ACCEPTABLE, format!("retry with 'Content-Type: {IPNS_RECORD}'")));
+            return Err((
+                StatusCode::NOT_ACCEPTABLE,
+                format!("retry with 'Content-Type: {IPNS_RECORD}'"),
+            ));
         }
-        let unread =
-            |_| (StatusCode::BAD_REQUEST, format!("the record is cut off or has over {MAX_RECORD_BYTES} bytes"));
+        let unread = |_| {
+            (
+                StatusCode::BAD_REQUEST,
+                format!("the record is cut off or has over {MAX_RECORD_BYTES} bytes"),
+            )
+        };
         let record = to_bytes(body, MAX_RECORD_BYTES).await.map_err(unread)?;
-        self.node.names().without_routers().put(name, record).await.map_err(|error| refusal(&error))?;
+        self.node
+            .names()
+            .without_routers()
+            .put(name, record)
+            .await
+            .map_err(|error| refusal(&error))?;
         Ok(StatusCode::OK.into_response())
     }
 }
 
 fn record_reply(record: &Record, max_ttl: Duration) -> Response {
     let valid = record.remaining(time::unix_ms()).min(MAX_VALIDITY);
-    let fresh = if record.ttl().is_zero() { DEFAULT_TTL } else { record.ttl() }.min(valid).min(max_ttl);
-    let etag = format!("\"{}\"", HEXLOWER.encode(&Sha256::digest(record.bytes())[..16]));
-    let headers =
-        [(header::CONTENT_TYPE, IPNS_RECORD.into()), (header::ETAG, etag), (header::EXPIRES, http_date(valid))];
-    (cache_headers(fresh, valid - fresh), headers, record.bytes().clone()).into_response()
+    let fresh = if record.ttl().is_zero() {
+        DEFAULT_TTL
+    } else {
+        record.ttl()
+    }
+    .min(valid)
+    .min(max_ttl);
+    let etag = format!(
+        "\"{}\"",
+        HEXLOWER.encode(&Sha256::digest(record.bytes())[..16])
+    );
+    let headers = [
+        (header::CONTENT_TYPE, IPNS_RECORD.into()),
+        (header::ETAG, etag),
+        (header::EXPIRES, http_date(valid)),
+    ];
+    (
+        cache_headers(fresh, valid - fresh),
+        headers,
+        record.bytes().clone(),
+    )
+        .into_response()
 }
 
 fn refusal(error: &NameError) -> Refusal {

@@ -39,19 +39,37 @@ impl RoutingApi {
         let own = self.node.peer_id();
         // Its own records have no addresses.
         let own_addrs = self.dht.find_peer(own).await.unwrap_or_default();
-        let complete =
-            move |ProviderRecord { peer, addrs, .. }| (peer, if peer == own { own_addrs.clone() } else { addrs });
-        ReceiverStream::new(self.dht.find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS).await).map(complete).boxed()
+        let complete = move |ProviderRecord { peer, addrs, .. }| {
+            (
+                peer,
+                if peer == own {
+                    own_addrs.clone()
+                } else {
+                    addrs
+                },
+            )
+        };
+        ReceiverStream::new(
+            self.dht
+                .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
+                .await,
+        )
+        .map(complete)
+        .boxed()
     }
 
     pub(super) fn peer(&self, peer: PeerId) -> Found {
         let dht = self.dht.clone();
-        stream::once(async move { Some((peer, dht.find_peer(peer).await.ok()?)) }).filter_map(ready).boxed()
+        stream::once(async move { Some((peer, dht.find_peer(peer).await.ok()?)) })
+            .filter_map(ready)
+            .boxed()
     }
 
     pub(super) fn closest(&self, key: Vec<u8>) -> Found {
         let dht = self.dht.clone();
-        stream::once(async move { dht.closest_peers(&key).await.unwrap_or_default() }).flat_map(stream::iter).boxed()
+        stream::once(async move { dht.closest_peers(&key).await.unwrap_or_default() })
+            .flat_map(stream::iter)
+            .boxed()
     }
 }
 
@@ -63,15 +81,33 @@ pub(super) async fn reply(request: &Parts, field: &str, found: Found) -> Result<
     }
     let filter = Filter::parse(request.uri.query().unwrap_or_default());
     let convert = move |(peer, addrs)| {
-        ready(filter.apply(PeerRecord { peer, addrs, protocols: Vec::new() }).as_ref().map(PeerRecord::to_json))
+        ready(
+            filter
+                .apply(PeerRecord {
+                    peer,
+                    addrs,
+                    protocols: Vec::new(),
+                })
+                .as_ref()
+                .map(PeerRecord::to_json),
+        )
     };
-    let mut records = found.take_until(tokio::time::sleep(LOOKUP_TIMEOUT)).filter_map(convert).fuse().boxed();
+    let mut records = found
+        .take_until(tokio::time::sleep(LOOKUP_TIMEOUT))
+        .filter_map(convert)
+        .fuse()
+        .boxed();
     // The headers depend on whether there is a result.
     let first = records.next().await;
-    let cache = if first.is_some() { cache_headers(HIT_TTL, STALE_TTL) } else { cache_headers(MISS_TTL, MISS_TTL) };
+    let cache = if first.is_some() {
+        cache_headers(HIT_TTL, STALE_TTL)
+    } else {
+        cache_headers(MISS_TTL, MISS_TTL)
+    };
     let records = stream::iter(first).chain(records);
     if is_streamed {
-        let lines = Body::from_stream(records.map(|record| Ok::<_, Infallible>(format!("{record}\n"))));
+        let lines =
+            Body::from_stream(records.map(|record| Ok::<_, Infallible>(format!("{record}\n"))));
         return Ok((cache, [(header::CONTENT_TYPE, NDJSON)], lines).into_response());
     }
     let records: Vec<Value> = records.take(MAX_RECORDS).collect().await;

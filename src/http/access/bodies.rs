@@ -24,24 +24,40 @@ pub(super) struct BodyMeter {
 
 impl BodyMeter {
     /// Refuses a body that is announced as too long; one of unknown length fails at the limit.
-    pub fn attach(request: &mut Request, limit: Option<u64>) -> Result<Option<Arc<BodyMeter>>, Refusal> {
+    pub fn attach(
+        request: &mut Request,
+        limit: Option<u64>,
+    ) -> Result<Option<Arc<BodyMeter>>, Refusal> {
         let Some(limit) = limit else { return Ok(None) };
         if let Some(length) = request.body().size_hint().exact() {
-            return if length > limit { Err(Refusal::TooLarge(limit)) } else { Ok(None) };
+            return if length > limit {
+                Err(Refusal::TooLarge(limit))
+            } else {
+                Ok(None)
+            };
         }
-        let meter = Arc::new(BodyMeter { read: AtomicU64::new(0), limit });
-        let counter = meter.clone();
-        let pieces = std::mem::take(request.body_mut()).into_data_stream().map(move |piece| {
-            let piece = piece?;
-            counter.read.fetch_add(piece.len() as u64, Relaxed);
-            counter.check().map(|()| piece).map_err(axum::Error::new)
+        let meter = Arc::new(BodyMeter {
+            read: AtomicU64::new(0),
+            limit,
         });
+        let counter = meter.clone();
+        let pieces = std::mem::take(request.body_mut())
+            .into_data_stream()
+            .map(move |piece| {
+                let piece = piece?;
+                counter.read.fetch_add(piece.len() as u64, Relaxed);
+                counter.check().map(|()| piece).map_err(axum::Error::new)
+            });
         *request.body_mut() = Body::from_stream(pieces);
         Ok(Some(meter))
     }
 
     pub fn check(&self) -> Result<(), Refusal> {
-        if self.read.load(Relaxed) > self.limit { Err(Refusal::TooLarge(self.limit)) } else { Ok(()) }
+        if self.read.load(Relaxed) > self.limit {
+            Err(Refusal::TooLarge(self.limit))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -49,7 +65,13 @@ impl BodyMeter {
 /// the response unread.
 pub(super) fn upload_until_revoked(request: &mut Request, token: Arc<Token>) {
     let pieces = std::mem::take(request.body_mut()).into_data_stream();
-    let checked = move |piece| if token.is_valid() { piece } else { Err(axum::Error::new(Refusal::InvalidToken)) };
+    let checked = move |piece| {
+        if token.is_valid() {
+            piece
+        } else {
+            Err(axum::Error::new(Refusal::InvalidToken))
+        }
+    };
     *request.body_mut() = Body::from_stream(pieces.map(checked));
 }
 
@@ -68,7 +90,10 @@ pub(super) fn until_revoked(response: Response, token: Arc<Token>, trailers: boo
             };
             match frame.filter(|_| token.is_valid()) {
                 Some(frame) => Some((frame.map_err(io::Error::other), Some((body, token)))),
-                None => Some((reply::failed(Refusal::InvalidToken.error(), trailers).await, None)),
+                None => Some((
+                    reply::failed(Refusal::InvalidToken.error(), trailers).await,
+                    None,
+                )),
             }
         });
         Body::new(StreamBody::new(frames))

@@ -66,13 +66,33 @@ struct Progress {
 
 impl ClusterTokens {
     /// Follows the cluster until `tasks` stop. An API that does not require tokens asks only when it is shown one.
-    pub(super) fn start(cluster: Cluster, first: Option<SecretHash>, is_required: bool, tasks: &Tasks) -> Arc<Self> {
+    pub(super) fn start(
+        cluster: Cluster,
+        first: Option<SecretHash>,
+        is_required: bool,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
         let (scopes, created_ms) = ([Scope::Admin].into(), time::unix_ms());
-        let grant = Grant { name: FIRST.into(), scopes, created_ms, ..Grant::default() };
+        let grant = Grant {
+            name: FIRST.into(),
+            scopes,
+            created_ms,
+            ..Grant::default()
+        };
         let first = first.map(|hash| record_of(grant, hash));
         let (replica, begun, demand, was_used) = Default::default();
-        let tokens = Arc::new(ClusterTokens { cluster, first, replica, begun, demand, was_used });
-        tasks.spawn("the cluster's API tokens", tokens.clone().follow(is_required));
+        let tokens = Arc::new(ClusterTokens {
+            cluster,
+            first,
+            replica,
+            begun,
+            demand,
+            was_used,
+        });
+        tasks.spawn(
+            "the cluster's API tokens",
+            tokens.clone().follow(is_required),
+        );
         tokens
     }
 
@@ -85,13 +105,26 @@ impl ClusterTokens {
         self.was_used.store(true, Ordering::Relaxed);
 
         // The cluster may have revoked it. The copy from the daemon's start, before it began to join, still has it.
-        let is_first = self.first.as_ref().is_some_and(|first| first.sha256 == *hash);
-        if is_first && matches!(self.cluster.check_member(), Err(ClusterError::Absent { .. })) {
+        let is_first = self
+            .first
+            .as_ref()
+            .is_some_and(|first| first.sha256 == *hash);
+        if is_first
+            && matches!(
+                self.cluster.check_member(),
+                Err(ClusterError::Absent { .. })
+            )
+        {
             return Err(Refusal::NotJoined);
         }
 
-        let fresh =
-            |replica: &Replica| replica.tokens.get(hash).filter(|_| time::since_boot() < replica.fresh_until).cloned();
+        let fresh = |replica: &Replica| {
+            replica
+                .tokens
+                .get(hash)
+                .filter(|_| time::since_boot() < replica.fresh_until)
+                .cloned()
+        };
         if let Some(token) = fresh(&self.replica.borrow()) {
             return Ok(token);
         }
@@ -109,14 +142,22 @@ impl ClusterTokens {
     /// All tokens; without a leader, those of the last copy.
     pub async fn list(&self) -> Vec<Grant> {
         self.refresh().await;
-        self.replica.borrow().tokens.values().map(|token| token.grant.clone()).collect()
+        self.replica
+            .borrow()
+            .tokens
+            .values()
+            .map(|token| token.grant.clone())
+            .collect()
     }
 
     /// Stores a token in the cluster's log and returns its secret.
     pub async fn create(&self, grant: Grant) -> Result<String, TokenError> {
         grant.check()?;
         let secret = super::new_secret();
-        self.cluster.api_tokens()?.create(&record_of(grant, credentials::hash(secret.as_bytes()))).await?;
+        self.cluster
+            .api_tokens()?
+            .create(&record_of(grant, credentials::hash(secret.as_bytes())))
+            .await?;
         Ok(secret)
     }
 
@@ -126,9 +167,15 @@ impl ClusterTokens {
         let is_meant = |record: &ApiTokenRecord| record.name == name || record.sha256 == as_secret;
         let Ok(table) = self.cluster.api_tokens() else {
             self.cluster.check_not_between_roles()?;
-            return if self.first.as_ref().is_some_and(is_meant) { Err(TokenError::FromFile) } else { Ok(None) };
+            return if self.first.as_ref().is_some_and(is_meant) {
+                Err(TokenError::FromFile)
+            } else {
+                Ok(None)
+            };
         };
-        let Some(record) = table.all().await?.into_values().find(is_meant) else { return Ok(None) };
+        let Some(record) = table.all().await?.into_values().find(is_meant) else {
+            return Ok(None);
+        };
         table.revoke(record.sha256).await?;
         if let Some(token) = self.replica.borrow().tokens.get(&record.sha256) {
             token.revoke();
@@ -143,7 +190,11 @@ impl ClusterTokens {
         }
         let before = self.begun.load(Ordering::SeqCst);
         self.demand.notify_one();
-        let _ = self.replica.subscribe().wait_for(|replica| replica.round > before).await;
+        let _ = self
+            .replica
+            .subscribe()
+            .wait_for(|replica| replica.round > before)
+            .await;
     }
 
     async fn follow(self: Arc<Self>, is_required: bool) {
@@ -169,12 +220,19 @@ impl ClusterTokens {
                 () = is_due, if is_required || has_tokens || progress.must_import => {}
             }
             let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            let compared = tokio::time::timeout(TIMEOUT, Box::pin(self.compare(&mut progress))).await;
+            let compared =
+                tokio::time::timeout(TIMEOUT, Box::pin(self.compare(&mut progress))).await;
             let has_failed = !matches!(compared, Ok(Ok(())));
             // Without a leader the next comparison takes its whole time too, and requests should not wait for each.
-            let fresh_until = time::since_boot() + if has_failed { MAX_AGE + TIMEOUT } else { MAX_AGE };
+            let fresh_until = time::since_boot()
+                + if has_failed {
+                    MAX_AGE + TIMEOUT
+                } else {
+                    MAX_AGE
+                };
             self.replica.send_modify(|replica| {
-                (replica.round, replica.has_failed, replica.fresh_until) = (round, has_failed, fresh_until);
+                (replica.round, replica.has_failed, replica.fresh_until) =
+                    (round, has_failed, fresh_until);
             });
             tokio::time::sleep(PAUSE).await;
         }
@@ -183,7 +241,12 @@ impl ClusterTokens {
     /// Whether a token was shown since the last call, or an open request holds one.
     fn is_in_use(&self) -> bool {
         self.was_used.swap(false, Ordering::Relaxed)
-            || self.replica.borrow().tokens.values().any(|token| Arc::strong_count(token) > 1)
+            || self
+                .replica
+                .borrow()
+                .tokens
+                .values()
+                .any(|token| Arc::strong_count(token) > 1)
     }
 
     async fn compare(&self, progress: &mut Progress) -> Result<(), ClusterError> {
@@ -191,14 +254,20 @@ impl ClusterTokens {
             Ok(table) => table,
             Err(absence) => {
                 // The cluster that this node waits for may have revoked the first token.
-                self.adopt(Vec::from_iter(self.first.clone().filter(|_| matches!(absence, ClusterError::NotMember))));
+                self.adopt(Vec::from_iter(
+                    self.first
+                        .clone()
+                        .filter(|_| matches!(absence, ClusterError::NotMember)),
+                ));
                 return Ok(());
             }
         };
         if let Some(first) = self.first.as_ref().filter(|_| progress.must_import) {
             match table.import(first).await {
                 // The cluster has no tables yet, and so has not revoked it.
-                Err(ClusterError::Refused { kind: Kind::Busy, .. }) if table.version().await?.is_none() => {
+                Err(ClusterError::Refused {
+                    kind: Kind::Busy, ..
+                }) if table.version().await?.is_none() => {
                     self.adopt(vec![first.clone()]);
                     return Ok(());
                 }
@@ -222,7 +291,9 @@ impl ClusterTokens {
             let mut former = std::mem::take(&mut replica.tokens);
             for record in records {
                 let hash = record.sha256;
-                let token = former.remove(&hash).unwrap_or_else(|| Token::new(grant_of(record), Origin::Cluster));
+                let token = former
+                    .remove(&hash)
+                    .unwrap_or_else(|| Token::new(grant_of(record), Origin::Cluster));
                 replica.tokens.insert(hash, token);
             }
             former.values().for_each(|token| token.revoke());
@@ -231,13 +302,53 @@ impl ClusterTokens {
 }
 
 fn record_of(grant: Grant, sha256: SecretHash) -> ApiTokenRecord {
-    let Grant { name, scopes, created_ms, expires_ms, rate_limit, max_pins, max_bytes } = grant;
-    let scopes = scopes.iter().map(|scope| scope.as_str().to_owned()).collect();
-    ApiTokenRecord { name, sha256, scopes, created_ms, expires_ms, rate_limit, max_pins, max_bytes }
+    let Grant {
+        name,
+        scopes,
+        created_ms,
+        expires_ms,
+        rate_limit,
+        max_pins,
+        max_bytes,
+    } = grant;
+    let scopes = scopes
+        .iter()
+        .map(|scope| scope.as_str().to_owned())
+        .collect();
+    ApiTokenRecord {
+        name,
+        sha256,
+        scopes,
+        created_ms,
+        expires_ms,
+        rate_limit,
+        max_pins,
+        max_bytes,
+    }
 }
 
 fn grant_of(record: ApiTokenRecord) -> Grant {
-    let ApiTokenRecord { name, scopes, created_ms, expires_ms, rate_limit, max_pins, max_bytes, .. } = record;
-    let scopes = scopes.iter().filter_map(|scope| scope.parse().ok()).collect();
-    Grant { name, scopes, created_ms, expires_ms, rate_limit, max_pins, max_bytes }
+    let ApiTokenRecord {
+        name,
+        scopes,
+        created_ms,
+        expires_ms,
+        rate_limit,
+        max_pins,
+        max_bytes,
+        ..
+    } = record;
+    let scopes = scopes
+        .iter()
+        .filter_map(|scope| scope.parse().ok())
+        .collect();
+    Grant {
+        name,
+        scopes,
+        created_ms,
+        expires_ms,
+        rate_limit,
+        max_pins,
+        max_bytes,
+    }
 }

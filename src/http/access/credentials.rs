@@ -20,8 +20,11 @@ pub(super) fn secret(random: [u8; 24]) -> String {
 
 /// Whether `text` has the form of a [`secret`], which keeps short passwords out.
 pub(super) fn is_secret(text: &str) -> bool {
-    text.strip_prefix(PREFIX)
-        .is_some_and(|digits| HEXLOWER.decode(digits.as_bytes()).is_ok_and(|bytes| bytes.len() == 24))
+    text.strip_prefix(PREFIX).is_some_and(|digits| {
+        HEXLOWER
+            .decode(digits.as_bytes())
+            .is_ok_and(|bytes| bytes.len() == 24)
+    })
 }
 
 pub(super) fn hash(secret: &[u8]) -> SecretHash {
@@ -36,7 +39,11 @@ pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
     if scheme.eq_ignore_ascii_case(b"bearer") {
         hashed(value.trim_ascii())
     } else if scheme.eq_ignore_ascii_case(b"basic") {
-        BASE64.decode(value.trim_ascii()).ok()?.rsplitn(2, |&byte| byte == b':').find_map(hashed)
+        BASE64
+            .decode(value.trim_ascii())
+            .ok()?
+            .rsplitn(2, |&byte| byte == b':')
+            .find_map(hashed)
     } else {
         None
     }
@@ -48,7 +55,11 @@ pub(crate) fn redact(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for piece in text.split_inclusive(|c| !is_in_word(c)) {
         let word = piece.trim_end_matches(|c| !is_in_word(c));
-        match [PREFIX, JOIN_PREFIX].iter().filter_map(|prefix| word.find(prefix)).min() {
+        match [PREFIX, JOIN_PREFIX]
+            .iter()
+            .filter_map(|prefix| word.find(prefix))
+            .min()
+        {
             Some(start) if word.len() - start >= MIN_SECRET_BYTES => {
                 out.extend([&word[..start], "[secret]", &piece[word.len()..]])
             }
@@ -64,22 +75,48 @@ mod tests {
 
     #[test]
     fn only_secrets_are_redacted() {
-        let text = format!("'/ä/{}' is no token; they begin with ipk1_", secret([7; 24]));
-        assert_eq!(redact(&text), "'/ä/[secret]' is no token; they begin with ipk1_");
+        let text = format!(
+            "'/ä/{}' is no token; they begin with ipk1_",
+            secret([7; 24])
+        );
+        assert_eq!(
+            redact(&text),
+            "'/ä/[secret]' is no token; they begin with ipk1_"
+        );
     }
 
     #[test]
     fn the_secret_is_found_in_bearer_and_basic() {
         let secret = secret([7; 24]);
-        let basic = |pair: &str| format!("Basic {}", BASE64.encode(pair.replace('S', &secret).as_bytes()));
-        for header in
-            [format!("Bearer {secret}"), format!("bearer  {secret} "), basic("ci:S"), basic(":S"), basic("S:")]
-        {
-            assert_eq!(presented(header.as_bytes()), Some(hash(secret.as_bytes())), "{header}");
+        let basic = |pair: &str| {
+            format!(
+                "Basic {}",
+                BASE64.encode(pair.replace('S', &secret).as_bytes())
+            )
+        };
+        for header in [
+            format!("Bearer {secret}"),
+            format!("bearer  {secret} "),
+            basic("ci:S"),
+            basic(":S"),
+            basic("S:"),
+        ] {
+            assert_eq!(
+                presented(header.as_bytes()),
+                Some(hash(secret.as_bytes())),
+                "{header}"
+            );
         }
-        for header in
-            ["", "Bearer", "Bearer ", "Bearer x", "Basic !", &basic("a:b"), &secret, &format!("Digest {secret}")]
-        {
+        for header in [
+            "",
+            "Bearer",
+            "Bearer ",
+            "Bearer x",
+            "Basic !",
+            &basic("a:b"),
+            &secret,
+            &format!("Digest {secret}"),
+        ] {
             assert_eq!(presented(header.as_bytes()), None, "{header}");
         }
     }

@@ -71,7 +71,9 @@ impl Caller {
 
     /// Whether its token is stored on this node alone, so that another member may have one of the same name.
     pub fn is_of_this_node(&self) -> bool {
-        self.0.as_ref().is_some_and(|token| token.origin == Origin::Node)
+        self.0
+            .as_ref()
+            .is_some_and(|token| token.origin == Origin::Node)
     }
 
     /// Whether it may use the routes of `scope`.
@@ -136,28 +138,57 @@ impl Access {
     pub fn open(node: &Node, options: AccessOptions) -> Result<Access, TokenError> {
         let access = Access::new(node, options, "/");
         access.tokens.check()?;
-        let first = access.options.first_token_file.as_deref().map(token_file::read_first).transpose()?;
-        let follow = |cluster| ClusterTokens::start(cluster, first, access.options.requires_token, node.tasks());
-        let of_cluster = node.online().ok().map(|online| follow(online.cluster.clone()));
-        Ok(Access { of_cluster, ..access })
+        let first = access
+            .options
+            .first_token_file
+            .as_deref()
+            .map(token_file::read_first)
+            .transpose()?;
+        let follow = |cluster| {
+            ClusterTokens::start(cluster, first, access.options.requires_token, node.tasks())
+        };
+        let of_cluster = node
+            .online()
+            .ok()
+            .map(|online| follow(online.cluster.clone()));
+        Ok(Access {
+            of_cluster,
+            ..access
+        })
     }
 
     /// The rules inside the program that has opened the repo. Only changes of tokens are audited.
     pub fn embedded(node: &Node, requires_token: bool) -> Access {
-        Access::new(node, AccessOptions { requires_token, ..AccessOptions::default() }, AUTH_ROUTES)
+        Access::new(
+            node,
+            AccessOptions {
+                requires_token,
+                ..AccessOptions::default()
+            },
+            AUTH_ROUTES,
+        )
     }
 
     fn new(node: &Node, options: AccessOptions, audited_prefix: &'static str) -> Access {
         let repo = node.repo().dir();
         let audit = AuditLog::new(repo, node.tasks().clone());
-        Access { options, tokens: Tokens::of(repo), of_cluster: None, audit, audited_prefix }
+        Access {
+            options,
+            tokens: Tokens::of(repo),
+            of_cluster: None,
+            audit,
+            audited_prefix,
+        }
     }
 
     /// Whether tokens are required and there is none.
     pub fn admits_no_one(&self) -> bool {
         self.options.requires_token
             && !self.tokens.any_is_valid()
-            && !self.of_cluster.as_ref().is_some_and(|tokens| tokens.may_exist())
+            && !self
+                .of_cluster
+                .as_ref()
+                .is_some_and(|tokens| tokens.may_exist())
     }
 
     /// Calls `handler` if the request may use `route`.
@@ -177,7 +208,11 @@ impl Access {
             }
             return Refusal::WebPage(why).into_response();
         }
-        if let Some(tokens) = self.of_cluster.as_ref().filter(|_| route.path.starts_with(AUTH_ROUTES)) {
+        if let Some(tokens) = self
+            .of_cluster
+            .as_ref()
+            .filter(|_| route.path.starts_with(AUTH_ROUTES))
+        {
             request.extensions_mut().insert(tokens.clone());
         }
         let (headers, from) = (request.headers(), remote(&request));
@@ -195,7 +230,11 @@ impl Access {
     /// Checks that a request to a private node's gateway has a token with the scope `read`.
     pub async fn check_reader(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
         let checking = async {
-            let token = self.authenticate(headers, None).await?.0.ok_or(Refusal::InvalidToken)?;
+            let token = self
+                .authenticate(headers, None)
+                .await?
+                .0
+                .ok_or(Refusal::InvalidToken)?;
             self.check_rate(&token)?;
             if !token.has_any(&[Scope::Read]) {
                 return Err(Refusal::Scope {
@@ -206,7 +245,9 @@ impl Access {
             }
             Ok(())
         };
-        checking.await.map_err(|refusal| (refusal.status_and_kind().0, refusal.to_string()))
+        checking
+            .await
+            .map_err(|refusal| (refusal.status_and_kind().0, refusal.to_string()))
     }
 
     fn check_rate(&self, token: &Token) -> Result<(), Refusal> {
@@ -218,8 +259,16 @@ impl Access {
 
     fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
         // A page that has rebound its name to this address has no token, and no page reaches a socket.
-        let any_host = self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
-        guard::verdict(request.headers(), request.uri(), &Trust { any_host, origins: &self.options.origins })?;
+        let any_host =
+            self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
+        guard::verdict(
+            request.headers(),
+            request.uri(),
+            &Trust {
+                any_host,
+                origins: &self.options.origins,
+            },
+        )?;
         if route.method == Method::GET && Dialect::of(route.path) == Dialect::Kubo {
             guard::refuse_browsers(request.headers())?;
         }
@@ -227,14 +276,28 @@ impl Access {
     }
 
     /// A token counts also where none is required, so that it never has more rights than its scopes.
-    async fn authenticate(&self, headers: &HeaderMap, from: Option<Remote>) -> Result<Caller, Refusal> {
+    async fn authenticate(
+        &self,
+        headers: &HeaderMap,
+        from: Option<Remote>,
+    ) -> Result<Caller, Refusal> {
         let header = headers.get(header::AUTHORIZATION);
         if let Some(hash) = header.and_then(|header| credentials::presented(header.as_bytes())) {
             let token = match self.tokens.find(&hash) {
                 Some(token) => token,
-                None => self.of_cluster.as_ref().ok_or(Refusal::InvalidToken)?.find(&hash).await?,
+                None => {
+                    self.of_cluster
+                        .as_ref()
+                        .ok_or(Refusal::InvalidToken)?
+                        .find(&hash)
+                        .await?
+                }
             };
-            return if token.is_valid() { Ok(Caller(Some(token))) } else { Err(Refusal::InvalidToken) };
+            return if token.is_valid() {
+                Ok(Caller(Some(token)))
+            } else {
+                Err(Refusal::InvalidToken)
+            };
         }
         let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
         match from {
@@ -245,16 +308,29 @@ impl Access {
         }
     }
 
-    fn authorize(&self, caller: Caller, route: &'static Route, request: &mut Request) -> Result<Caller, Refusal> {
-        let Some(token) = &caller.0 else { return Ok(caller) };
+    fn authorize(
+        &self,
+        caller: Caller,
+        route: &'static Route,
+        request: &mut Request,
+    ) -> Result<Caller, Refusal> {
+        let Some(token) = &caller.0 else {
+            return Ok(caller);
+        };
         self.check_rate(token)?;
         if token.has_any(&route.scopes) {
             return Ok(caller);
         }
         if route.is_audited {
-            self.audit.begin(route, &caller, request).end(StatusCode::FORBIDDEN);
+            self.audit
+                .begin(route, &caller, request)
+                .end(StatusCode::FORBIDDEN);
         }
-        Err(Refusal::Scope { path: route.path, needed: route.scope_text(), token: token.grant.name.clone() })
+        Err(Refusal::Scope {
+            path: route.path,
+            needed: route.scope_text(),
+            token: token.grant.name.clone(),
+        })
     }
 
     async fn audited<F: Future<Output = Response>>(
@@ -273,7 +349,9 @@ impl Access {
         let response = match meter {
             Ok(meter) => {
                 let response = run_as(caller, request, handler).await;
-                meter.and_then(|meter| meter.check().err()).map_or(response, Refusal::into_response)
+                meter
+                    .and_then(|meter| meter.check().err())
+                    .map_or(response, Refusal::into_response)
             }
             Err(refusal) => refusal.into_response(),
         };
@@ -288,7 +366,12 @@ impl Access {
 
     /// The CORS layer for a request from a listed origin. It allows no ambient credentials: a page sends its token.
     pub fn cors(&self, headers: &HeaderMap) -> Option<CorsLayer> {
-        let exposed = ["x-stream-output", "x-chunked-output", "x-content-length", "retry-after"];
+        let exposed = [
+            "x-stream-output",
+            "x-chunked-output",
+            "x-content-length",
+            "retry-after",
+        ];
         guard::has_listed_origin(headers, &self.options.origins).then(|| {
             CorsLayer::new()
                 .allow_origin(AllowOrigin::mirror_request())
@@ -307,8 +390,11 @@ async fn run_as<F: Future<Output = Response>>(
     mut request: Request,
     handler: impl FnOnce(Request) -> F,
 ) -> Response {
-    let Some(token) = caller.0.clone() else { return handler(request).await };
-    let trailers = request.version() >= Version::HTTP_11 && reply::takes_trailers(request.headers());
+    let Some(token) = caller.0.clone() else {
+        return handler(request).await;
+    };
+    let trailers =
+        request.version() >= Version::HTTP_11 && reply::takes_trailers(request.headers());
     request.extensions_mut().insert(caller);
     let response = tokio::select! {
         biased;
@@ -319,14 +405,21 @@ async fn run_as<F: Future<Output = Response>>(
 }
 
 fn remote(request: &Request) -> Option<Remote> {
-    request.extensions().get::<Connection>().map(|connection| connection.remote)
+    request
+        .extensions()
+        .get::<Connection>()
+        .map(|connection| connection.remote)
 }
 
 /// Reads `data` as an `Authorization` header, a file of tokens and the address of an API.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
-    let _ = (credentials::presented(data), tokens::decode(data), crate::config::address::api_target(&text));
+    let _ = (
+        credentials::presented(data),
+        tokens::decode(data),
+        crate::config::address::api_target(&text),
+    );
     let secret = credentials::secret([7; 24]);
     assert!(!redact(&format!("{text}{secret}{text}")).contains(&secret));
 }

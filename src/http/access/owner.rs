@@ -21,13 +21,23 @@ pub(crate) struct OwnerProof {
 impl OwnerProof {
     pub fn create(repo: &Path) -> io::Result<Self> {
         let secret = HEXLOWER.encode(&random::bytes::<SECRET_BYTES>());
-        let file = tempfile::Builder::new().prefix(&format!("{PREFIX}{secret}")).rand_bytes(0).tempfile_in(repo)?;
-        Ok(OwnerProof { secret, _file: file })
+        let file = tempfile::Builder::new()
+            .prefix(&format!("{PREFIX}{secret}"))
+            .rand_bytes(0)
+            .tempfile_in(repo)?;
+        Ok(OwnerProof {
+            secret,
+            _file: file,
+        })
     }
 
     /// Whether `secret` is that of a proof, which this uses up.
     pub async fn redeem(repo: &Path, secret: &str) -> bool {
-        let is_secret = secret.len() == 2 * SECRET_BYTES && secret.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_secret && tokio::fs::remove_file(repo.join(format!("{PREFIX}{secret}"))).await.is_ok()
+        let is_secret =
+            secret.len() == 2 * SECRET_BYTES && secret.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_secret
+            && tokio::fs::remove_file(repo.join(format!("{PREFIX}{secret}")))
+                .await
+                .is_ok()
     }
 }

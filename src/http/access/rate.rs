@@ -31,7 +31,14 @@ mod tests {
     #[test]
     fn a_burst_passes_and_then_the_rate() {
         let (mut limiter, rate) = (RateLimiter::default(), NonZeroU32::new(10).unwrap());
-        let mut admitted = |ms| (0..100).filter(|_| limiter.admit(rate, Duration::from_millis(ms))).count();
-        assert_eq!([5_000, 5_099, 5_100, 5_600, 60_000].map(&mut admitted), [10, 0, 1, 5, 10]);
+        let mut admitted = |ms| {
+            (0..100)
+                .filter(|_| limiter.admit(rate, Duration::from_millis(ms)))
+                .count()
+        };
+        assert_eq!(
+            [5_000, 5_099, 5_100, 5_600, 60_000].map(&mut admitted),
+            [10, 0, 1, 5, 10]
+        );
     }
 }

@@ -20,12 +20,20 @@ pub(super) enum Refusal {
     NoToken,
     #[error("the token is wrong, revoked or expired; see 'ipfs-kit auth list' on the node")]
     InvalidToken,
-    #[error("this node does not know the token, and reaches no leader to ask; try again, or use a token of this node")]
+    #[error(
+        "this node does not know the token, and reaches no leader to ask; try again, or use a token of this node"
+    )]
     Unverified,
-    #[error("this node has not joined its cluster, which must confirm the token; see the node's log, and try again")]
+    #[error(
+        "this node has not joined its cluster, which must confirm the token; see the node's log, and try again"
+    )]
     NotJoined,
     #[error("{path} needs the scope {needed}, which the token '{token}' lacks")]
-    Scope { path: &'static str, needed: String, token: String },
+    Scope {
+        path: &'static str,
+        needed: String,
+        token: String,
+    },
     #[error("this token may make {0} requests a second; try again in a second")]
     Rate(NonZeroU32),
     #[error("the request's body is over the limit of {}; see the setting api.max_body", size(*.0))]
@@ -37,7 +45,9 @@ impl Refusal {
         match self {
             Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
             Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
-            Refusal::Unverified | Refusal::NotJoined => (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline),
+            Refusal::Unverified | Refusal::NotJoined => {
+                (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline)
+            }
             Refusal::Rate(_) => (StatusCode::TOO_MANY_REQUESTS, Kind::Busy),
             Refusal::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, Kind::Invalid),
         }
@@ -45,7 +55,14 @@ impl Refusal {
 
     pub fn error(&self) -> HttpError {
         let (status, kind) = self.status_and_kind();
-        HttpError::new(kind, format!("{} - {}: {self}", status.as_u16(), status.canonical_reason().unwrap_or_default()))
+        HttpError::new(
+            kind,
+            format!(
+                "{} - {}: {self}",
+                status.as_u16(),
+                status.canonical_reason().unwrap_or_default()
+            ),
+        )
     }
 }
 
@@ -57,7 +74,10 @@ impl IntoResponse for Refusal {
             Refusal::NoToken | Refusal::InvalidToken => {
                 // Basic makes a browser ask for the token.
                 for challenge in [r#"Bearer realm="ipfs-kit""#, r#"Basic realm="ipfs-kit""#] {
-                    headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+                    headers.append(
+                        header::WWW_AUTHENTICATE,
+                        HeaderValue::from_static(challenge),
+                    );
                 }
             }
             Refusal::Rate(_) | Refusal::Unverified | Refusal::NotJoined => {

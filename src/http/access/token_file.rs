@@ -24,10 +24,15 @@ pub(crate) fn read_token(file: &Path) -> io::Result<String> {
 /// The hash of the secret in `api.first_token_file`.
 pub(super) fn read_first(file: &Path) -> Result<SecretHash, TokenError> {
     // The setting may have been given the secret in place of a path.
-    let unusable = |reason| TokenError::FirstFile { path: credentials::redact(&file.to_string_lossy()), reason };
+    let unusable = |reason| TokenError::FirstFile {
+        path: credentials::redact(&file.to_string_lossy()),
+        reason,
+    };
     let text = read_token(file).map_err(|error| unusable(error.to_string()))?;
     if !credentials::is_secret(text.trim()) {
-        return Err(unusable("it has no API token; write one with 'ipfs-kit auth secret'".into()));
+        return Err(unusable(
+            "it has no API token; write one with 'ipfs-kit auth secret'".into(),
+        ));
     }
     Ok(credentials::hash(text.trim().as_bytes()))
 }

@@ -50,11 +50,15 @@ pub(crate) enum TokenError {
     Damaged { path: PathBuf, reason: String },
     #[error("cannot use {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
-    #[error("the token is refused only until the daemon stops; revoke it again, because of this: {0}")]
+    #[error(
+        "the token is refused only until the daemon stops; revoke it again, because of this: {0}"
+    )]
     NotSaved(Box<TokenError>),
     #[error("cannot use {path}, the setting api.first_token_file: {reason}")]
     FirstFile { path: String, reason: String },
-    #[error("outside a cluster this token is valid while it is in api.first_token_file; change that and restart")]
+    #[error(
+        "outside a cluster this token is valid while it is in api.first_token_file; change that and restart"
+    )]
     FromFile,
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -94,7 +98,11 @@ impl Grant {
         if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
             return Err(TokenError::Name);
         }
-        if self.scopes.is_empty() { Err(TokenError::NoScope) } else { Ok(()) }
+        if self.scopes.is_empty() {
+            Err(TokenError::NoScope)
+        } else {
+            Ok(())
+        }
     }
 
     pub fn has_expired(&self) -> bool {
@@ -120,10 +128,26 @@ type Grants = Vec<(SecretHash, Grant)>;
 pub(super) fn decode(bytes: &[u8]) -> Result<Grants, String> {
     let file: TokenFile = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     if file.format != FORMAT {
-        return Err(format!("it has format {}, and this version reads format {FORMAT}", file.format));
+        return Err(format!(
+            "it has format {}, and this version reads format {FORMAT}",
+            file.format
+        ));
     }
-    let read = |row: TokenRow| Some((HEXLOWER.decode(row.sha256.as_bytes()).ok()?.try_into().ok()?, row.grant));
-    file.tokens.into_iter().map(read).collect::<Option<_>>().ok_or_else(|| "a hash is not 64 hex digits".into())
+    let read = |row: TokenRow| {
+        Some((
+            HEXLOWER
+                .decode(row.sha256.as_bytes())
+                .ok()?
+                .try_into()
+                .ok()?,
+            row.grant,
+        ))
+    };
+    file.tokens
+        .into_iter()
+        .map(read)
+        .collect::<Option<_>>()
+        .ok_or_else(|| "a hash is not 64 hex digits".into())
 }
 
 /// Where a token is kept.
@@ -156,12 +180,18 @@ impl Token {
     }
 
     pub fn has_any(&self, scopes: &[Scope]) -> bool {
-        self.grant.scopes.iter().any(|scope| *scope == Scope::Admin || scopes.contains(scope))
+        self.grant
+            .scopes
+            .iter()
+            .any(|scope| *scope == Scope::Admin || scopes.contains(scope))
     }
 
     /// Counts a request unless it is over the limit.
     pub fn admit(&self, per_second: NonZeroU32) -> bool {
-        self.limiter.lock().unwrap_or_else(PoisonError::into_inner).admit(per_second, time::since_boot())
+        self.limiter
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .admit(per_second, time::since_boot())
     }
 
     /// Refuses it from now on, and ends its requests.
@@ -176,7 +206,9 @@ impl Token {
 
     /// Resolves when it is revoked or expires.
     pub async fn ended(&self) {
-        let Some(end) = self.grant.expires_ms else { return self.revocation.cancelled().await };
+        let Some(end) = self.grant.expires_ms else {
+            return self.revocation.cancelled().await;
+        };
         let left = Duration::from_millis(end.saturating_sub(time::unix_ms()));
         let _ = tokio::time::timeout(left, self.revocation.cancelled()).await;
     }
@@ -202,7 +234,13 @@ impl TemporaryToken {
 impl Drop for TemporaryToken {
     fn drop(&mut self) {
         let hash = credentials::hash(self.secret.as_bytes());
-        if let Some(token) = self.store.live.write().unwrap_or_else(PoisonError::into_inner).remove(&hash) {
+        if let Some(token) = self
+            .store
+            .live
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&hash)
+        {
             token.revoke();
         }
     }
@@ -224,14 +262,31 @@ impl Tokens {
     /// through one holds for the others.
     pub fn of(repo: &Path) -> Tokens {
         static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
-        let (path, mut open) = (repo.join(FILE), OPEN.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some(store) = open.iter().filter_map(Weak::upgrade).find(|store| store.path == path) {
+        let (path, mut open) = (
+            repo.join(FILE),
+            OPEN.lock().unwrap_or_else(PoisonError::into_inner),
+        );
+        if let Some(store) = open
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|store| store.path == path)
+        {
             return Tokens(store);
         }
-        let store = Store { path, writer: Mutex::default(), live: RwLock::default() };
-        let live =
-            store.read().unwrap_or_default().into_iter().map(|(hash, grant)| (hash, Token::new(grant, Origin::Node)));
-        let store = Arc::new(Store { live: RwLock::new(live.collect()), ..store });
+        let store = Store {
+            path,
+            writer: Mutex::default(),
+            live: RwLock::default(),
+        };
+        let live = store
+            .read()
+            .unwrap_or_default()
+            .into_iter()
+            .map(|(hash, grant)| (hash, Token::new(grant, Origin::Node)));
+        let store = Arc::new(Store {
+            live: RwLock::new(live.collect()),
+            ..store
+        });
         open.retain(|other| other.strong_count() > 0);
         open.push(Arc::downgrade(&store));
         Tokens(store)
@@ -243,16 +298,27 @@ impl Tokens {
     }
 
     pub(super) fn find(&self, hash: &SecretHash) -> Option<Arc<Token>> {
-        self.0.live.read().unwrap_or_else(PoisonError::into_inner).get(hash).cloned()
+        self.0
+            .live
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(hash)
+            .cloned()
     }
 
     pub(super) fn any_is_valid(&self) -> bool {
-        self.0.live.read().unwrap_or_else(PoisonError::into_inner).values().any(|token| token.is_valid())
+        self.0
+            .live
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .any(|token| token.is_valid())
     }
 
     /// All tokens, the oldest first. Expired ones stay until the next is created.
     pub async fn list(&self) -> Result<Vec<Grant>, TokenError> {
-        self.with_file(|store| Ok(store.read()?.into_iter().map(|(_, grant)| grant).collect())).await
+        self.with_file(|store| Ok(store.read()?.into_iter().map(|(_, grant)| grant).collect()))
+            .await
     }
 
     /// Stores a token durably and returns its secret.
@@ -264,9 +330,24 @@ impl Tokens {
     /// Creates a token that is neither stored nor listed.
     pub fn temporary(&self, name: String, scopes: &[Scope]) -> TemporaryToken {
         let (secret, scopes) = (new_secret(), scopes.iter().copied().collect());
-        let token = Token::new(Grant { name, scopes, created_ms: time::unix_ms(), ..Grant::default() }, Origin::Memory);
-        self.0.live.write().unwrap_or_else(PoisonError::into_inner).insert(credentials::hash(secret.as_bytes()), token);
-        TemporaryToken { secret, store: self.0.clone() }
+        let token = Token::new(
+            Grant {
+                name,
+                scopes,
+                created_ms: time::unix_ms(),
+                ..Grant::default()
+            },
+            Origin::Memory,
+        );
+        self.0
+            .live
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(credentials::hash(secret.as_bytes()), token);
+        TemporaryToken {
+            secret,
+            store: self.0.clone(),
+        }
     }
 
     /// Revokes the token with this name or secret, and ends its requests.
@@ -328,29 +409,51 @@ impl Store {
         drop(live);
         let not_saved = |error| TokenError::NotSaved(Box::new(error));
         let mut grants = self.read().map_err(not_saved)?;
-        if let Some(index) = grants.iter().position(|(hash, grant)| is_meant(hash, grant)) {
+        if let Some(index) = grants
+            .iter()
+            .position(|(hash, grant)| is_meant(hash, grant))
+        {
             revoked = Some(grants.remove(index).1);
             self.write(grants).map_err(not_saved)?;
         }
-        revoked.ok_or_else(|| TokenError::Unknown(credentials::redact(name).chars().take(MAX_NAME_BYTES).collect()))
+        revoked.ok_or_else(|| {
+            TokenError::Unknown(
+                credentials::redact(name)
+                    .chars()
+                    .take(MAX_NAME_BYTES)
+                    .collect(),
+            )
+        })
     }
 
     fn read(&self) -> Result<Grants, TokenError> {
         match std::fs::read(&self.path) {
-            Ok(bytes) => decode(&bytes).map_err(|reason| TokenError::Damaged { path: self.path.clone(), reason }),
+            Ok(bytes) => decode(&bytes).map_err(|reason| TokenError::Damaged {
+                path: self.path.clone(),
+                reason,
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(self.failed(error)),
         }
     }
 
     fn write(&self, grants: Grants) -> Result<(), TokenError> {
-        let tokens = grants.into_iter().map(|(hash, grant)| TokenRow { grant, sha256: HEXLOWER.encode(&hash) });
-        let file = TokenFile { format: FORMAT, tokens: tokens.collect() };
+        let tokens = grants.into_iter().map(|(hash, grant)| TokenRow {
+            grant,
+            sha256: HEXLOWER.encode(&hash),
+        });
+        let file = TokenFile {
+            format: FORMAT,
+            tokens: tokens.collect(),
+        };
         let bytes = serde_json::to_vec_pretty(&file).expect("plain data becomes JSON");
         files::write_atomic(&self.path, &bytes).map_err(|error| self.failed(error))
     }
 
     fn failed(&self, error: io::Error) -> TokenError {
-        TokenError::File { path: self.path.clone(), error }
+        TokenError::File {
+            path: self.path.clone(),
+            error,
+        }
     }
 }

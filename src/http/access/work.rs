@@ -21,11 +21,17 @@ pub(crate) struct Work<'a> {
 
 impl<'a> Work<'a> {
     pub fn of_task(kind: &'a str, has_input: bool, params: &BTreeMap<String, String>) -> Self {
-        Work { kind, gets_content: has_input || params.contains_key(PROGRAM) }
+        Work {
+            kind,
+            gets_content: has_input || params.contains_key(PROGRAM),
+        }
     }
 
     pub fn of_stage(kind: &'a str) -> Self {
-        Work { kind, gets_content: true }
+        Work {
+            kind,
+            gets_content: true,
+        }
     }
 }
 
@@ -37,7 +43,10 @@ impl Caller {
         }
 
         let token = self.name().unwrap_or_default();
-        let why = format!("{what} needs the scope {}, which the token '{token}' lacks", scope.as_str());
+        let why = format!(
+            "{what} needs the scope {}, which the token '{token}' lacks",
+            scope.as_str()
+        );
         Err(HttpError::new(Kind::Denied, why))
     }
 
@@ -69,6 +78,12 @@ impl Caller {
         if !work.gets_content || CONTENT_FREE_KINDS.contains(&work.kind) {
             return Ok(());
         }
-        self.require(Scope::Read, &format!("a task of kind '{:.64}' can hand content back, so it", work.kind))
+        self.require(
+            Scope::Read,
+            &format!(
+                "a task of kind '{:.64}' can hand content back, so it",
+                work.kind
+            ),
+        )
     }
 }

@@ -108,7 +108,9 @@ impl Default for AddOptions {
 
 impl AddOptions {
     pub(super) fn request(&self) -> ApiRequest {
-        let mut request = ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false);
+        let mut request = ApiRequest::post("/api/v0/add")
+            .with("pin", self.pin)
+            .with("progress", false);
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -132,12 +134,21 @@ impl AddOptions {
             ("chunker", self.chunker.clone()),
             ("trickle", self.trickle.map(|on| on.to_string())),
             ("max-file-links", self.max_file_links.map(|n| n.to_string())),
-            ("max-directory-links", self.max_directory_links.map(|n| n.to_string())),
-            ("max-hamt-fanout", self.max_hamt_fanout.map(|n| n.to_string())),
+            (
+                "max-directory-links",
+                self.max_directory_links.map(|n| n.to_string()),
+            ),
+            (
+                "max-hamt-fanout",
+                self.max_hamt_fanout.map(|n| n.to_string()),
+            ),
             ("inline-limit", self.inline_limit.map(|n| n.to_string())),
             ("mode", self.mode.map(|mode| format!("0{mode:o}"))),
             ("mtime", self.mtime.map(|(seconds, _)| seconds.to_string())),
-            ("mtime-nsecs", self.mtime.map(|(_, nanos)| nanos.to_string())),
+            (
+                "mtime-nsecs",
+                self.mtime.map(|(_, nanos)| nanos.to_string()),
+            ),
         ];
         for (name, text) in texts {
             if let Some(text) = text {
@@ -179,10 +190,16 @@ impl Client {
         options: &AddOptions,
         mut progress: impl FnMut(u64),
     ) -> Result<Vec<Added>, ClientError> {
-        let groups: Vec<&[PathBuf]> = if options.wrap { vec![paths] } else { paths.chunks(1).collect() };
+        let groups: Vec<&[PathBuf]> = if options.wrap {
+            vec![paths]
+        } else {
+            paths.chunks(1).collect()
+        };
         let (mut out, mut before) = (Vec::new(), 0);
         for paths in groups {
-            let added = self.add_form(paths, options, None, |bytes| progress(before + bytes)).await?;
+            let added = self
+                .add_form(paths, options, None, |bytes| progress(before + bytes))
+                .await?;
             before += added.size;
             out.push(added);
         }
@@ -196,7 +213,8 @@ impl Client {
         options: &AddOptions,
         progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
-        self.add_form(&[path.to_owned()], options, None, progress).await
+        self.add_form(&[path.to_owned()], options, None, progress)
+            .await
     }
 
     /// Adds bytes as one file named [`AddOptions::stdin_name`].
@@ -207,13 +225,20 @@ impl Client {
         request.body = Body::from(body);
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
         let cid = last_root(self.send(request).await?, None).await?;
-        Ok(Added { cid, name, size: data.len() as u64, files: 1 })
+        Ok(Added {
+            cid,
+            name,
+            size: data.len() as u64,
+            files: 1,
+        })
     }
 
     /// The total bytes of the files to add; `None` when unknown, as for standard input.
     pub async fn add_total(&self, paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
         let (paths, options) = (paths.to_vec(), options.clone());
-        crate::base::spawn_blocking(move || upload::total(&paths, &options)).await.ok()?
+        crate::base::spawn_blocking(move || upload::total(&paths, &options))
+            .await
+            .ok()?
     }
 
     pub(crate) async fn add_form(
@@ -223,7 +248,13 @@ impl Client {
         on_added: OnAdded<'_>,
         mut progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
-        let Upload { body, boundary, mut counted, failure, name } = upload::start(paths, options)?;
+        let Upload {
+            body,
+            boundary,
+            mut counted,
+            failure,
+            name,
+        } = upload::start(paths, options)?;
         let name = if options.wrap { String::new() } else { name };
         let mut request = options.request().with("roots-only", on_added.is_none());
         request.body = body;
@@ -249,21 +280,39 @@ impl Client {
         }
         let seen = *counted.borrow();
         progress(seen.bytes);
-        Ok(Added { cid: outcome?, name, size: seen.bytes, files: seen.files })
+        Ok(Added {
+            cid: outcome?,
+            name,
+            size: seen.bytes,
+            files: seen.files,
+        })
     }
 
-    pub(super) async fn send_unbounded(&self, mut request: ApiRequest) -> Result<Reply, ClientError> {
+    pub(super) async fn send_unbounded(
+        &self,
+        mut request: ApiRequest,
+    ) -> Result<Reply, ClientError> {
         request.query.extend(self.every.iter().cloned());
         self.transport.send(request).await
     }
 
     /// Streams the bytes of a file at a CID or path.
-    pub async fn cat(&self, path: &str, offset: u64, length: Option<u64>) -> Result<Reply, ClientError> {
+    pub async fn cat(
+        &self,
+        path: &str,
+        offset: u64,
+        length: Option<u64>,
+    ) -> Result<Reply, ClientError> {
         self.cat_all(&[path.to_owned()], offset, length).await
     }
 
     /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
-    pub async fn cat_all(&self, paths: &[String], offset: u64, length: Option<u64>) -> Result<Reply, ClientError> {
+    pub async fn cat_all(
+        &self,
+        paths: &[String],
+        offset: u64,
+        length: Option<u64>,
+    ) -> Result<Reply, ClientError> {
         let mut request = ApiRequest::post("/api/v0/cat").args(paths);
         if offset > 0 {
             request = request.with("offset", offset);
@@ -276,21 +325,33 @@ impl Client {
 
     /// The metadata of the node at a path.
     pub async fn stat(&self, path: &str) -> Result<NodeStatReply, ClientError> {
-        self.send(ApiRequest::get("/api/v1/stat").arg(path)).await?.json().await
+        self.send(ApiRequest::get("/api/v1/stat").arg(path))
+            .await?
+            .json()
+            .await
     }
 
     /// Streams a file or directory as a tar archive, or a single file compressed.
     pub async fn get_archive(&self, path: &str, archive: Archive) -> Result<Reply, ClientError> {
-        let mut request = ApiRequest::post("/api/v0/get").arg(path).with("archive", archive.tar);
+        let mut request = ApiRequest::post("/api/v0/get")
+            .arg(path)
+            .with("archive", archive.tar);
         if let Some(level) = archive.compression {
-            request = request.with("compress", true).with("compression-level", level);
+            request = request
+                .with("compress", true)
+                .with("compression-level", level);
         }
         self.send(request).await
     }
 
     /// Writes a file or directory to `out` with its stored modes and times; when `out` is a directory, a file goes into
     /// it. Never writes outside it.
-    pub async fn get(&self, path: &str, out: &Path, progress: impl FnMut(u64) + Send) -> Result<Written, ClientError> {
+    pub async fn get(
+        &self,
+        path: &str,
+        out: &Path,
+        progress: impl FnMut(u64) + Send,
+    ) -> Result<Written, ClientError> {
         self.get_observed(path, out, progress, None).await
     }
 
@@ -301,28 +362,42 @@ impl Client {
         progress: impl FnMut(u64) + Send,
         observer: Option<content::FileObserver>,
     ) -> Result<Written, ClientError> {
-        let reply =
-            self.send(ApiRequest::post("/api/v0/get").arg(path).with("archive", true).with("recorded", true)).await?;
+        let reply = self
+            .send(
+                ApiRequest::post("/api/v0/get")
+                    .arg(path)
+                    .with("archive", true)
+                    .with("recorded", true),
+            )
+            .await?;
         // Keeps the original connection error, which the tar reader would only wrap.
         let failure = Mutex::new(None);
         let failed = &failure;
-        let pieces = stream::unfold((reply, progress, 0), |(mut reply, mut progress, mut done)| async move {
-            match reply.next().await {
-                Ok(None) => None,
-                Ok(Some(piece)) => {
-                    done += piece.len() as u64;
-                    progress(done);
-                    Some((Ok(piece), (reply, progress, done)))
+        let pieces = stream::unfold(
+            (reply, progress, 0),
+            |(mut reply, mut progress, mut done)| async move {
+                match reply.next().await {
+                    Ok(None) => None,
+                    Ok(Some(piece)) => {
+                        done += piece.len() as u64;
+                        progress(done);
+                        Some((Ok(piece), (reply, progress, done)))
+                    }
+                    Err(error) => {
+                        let text = error.to_string();
+                        *failed.lock().unwrap_or_else(|e| e.into_inner()) = Some(error);
+                        Some((Err(io::Error::other(text)), (reply, progress, done)))
+                    }
                 }
-                Err(error) => {
-                    let text = error.to_string();
-                    *failed.lock().unwrap_or_else(|e| e.into_inner()) = Some(error);
-                    Some((Err(io::Error::other(text)), (reply, progress, done)))
-                }
-            }
-        });
-        let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or(path);
-        let written = content::extract_tar_observed(pieces, out, PathBuf::from(name), observer).await;
+            },
+        );
+        let name = path
+            .trim_end_matches('/')
+            .rsplit('/')
+            .next()
+            .unwrap_or(path);
+        let written =
+            content::extract_tar_observed(pieces, out, PathBuf::from(name), observer).await;
         match failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
             Some(error) => Err(error),
             None => Ok(written?),
@@ -331,7 +406,10 @@ impl Client {
 
     /// Returns the bytes of a block.
     pub async fn block_get(&self, cid: &str) -> Result<Vec<u8>, ClientError> {
-        self.send(ApiRequest::post("/api/v0/block/get").arg(cid)).await?.bytes().await
+        self.send(ApiRequest::post("/api/v0/block/get").arg(cid))
+            .await?
+            .bytes()
+            .await
     }
 
     /// Stores a raw block.
@@ -357,7 +435,9 @@ async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, Cl
         }
     }
     let reason = "the daemon closed the response before it sent the CID; it may have been stopped";
-    root.ok_or_else(|| ClientError::Broken { reason: reason.into() })
+    root.ok_or_else(|| ClientError::Broken {
+        reason: reason.into(),
+    })
 }
 
 /// Resolves after the time limit; never without one.

@@ -76,17 +76,24 @@ impl Client {
         options: ImportOptions,
         progress: impl FnMut(u64),
     ) -> Result<Lines, ClientError> {
-        let request =
-            ApiRequest::post("/api/v0/dag/import").with("pin-roots", options.pin_roots).with("stats", options.stats);
+        let request = ApiRequest::post("/api/v0/dag/import")
+            .with("pin-roots", options.pin_roots)
+            .with("stats", options.stats);
         Ok(self.send_files(request, paths, progress).await?.lines())
     }
 
     /// Stores IPLD values from files (`-` = standard input) and returns their CIDs.
-    pub async fn dag_put(&self, paths: &[PathBuf], options: &PutOptions) -> Result<Vec<String>, ClientError> {
+    pub async fn dag_put(
+        &self,
+        paths: &[PathBuf],
+        options: &PutOptions,
+    ) -> Result<Vec<String>, ClientError> {
         let mut request = ApiRequest::post("/api/v0/dag/put").with("pin", options.pin);
-        for (name, value) in
-            [("input-codec", &options.input_codec), ("store-codec", &options.store_codec), ("hash", &options.hash)]
-        {
+        for (name, value) in [
+            ("input-codec", &options.input_codec),
+            ("store-codec", &options.store_codec),
+            ("hash", &options.hash),
+        ] {
             if let Some(value) = value {
                 request = request.with(name, value);
             }
@@ -110,12 +117,18 @@ impl Client {
 
     /// Resolves a path to its last block and the remaining path in it.
     pub async fn dag_resolve(&self, path: &str) -> Result<ResolveReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/dag/resolve").arg(path)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/dag/resolve").arg(path))
+            .await?
+            .json()
+            .await
     }
 
     /// The sizes of DAGs: running totals, one [`crate::http::model::dag::StatSummary`] per line, then the final ones.
     pub async fn dag_stat(&self, paths: &[String]) -> Result<Lines, ClientError> {
-        Ok(self.send(ApiRequest::post("/api/v0/dag/stat").args(paths)).await?.lines())
+        Ok(self
+            .send(ApiRequest::post("/api/v0/dag/stat").args(paths))
+            .await?
+            .lines())
     }
 
     /// Stores files as blocks (`-` = standard input); one result each.
@@ -139,17 +152,35 @@ impl Client {
 
     /// The size of a block.
     pub async fn block_stat(&self, path: &str) -> Result<BlockReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/block/stat").arg(path)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/block/stat").arg(path))
+            .await?
+            .json()
+            .await
     }
 
     /// Removes blocks that are not pinned.
-    pub async fn block_rm(&self, paths: &[String], force: bool) -> Result<Vec<Removed>, ClientError> {
-        let mut lines = self.send(ApiRequest::post("/api/v0/block/rm").args(paths).with("force", force)).await?.lines();
+    pub async fn block_rm(
+        &self,
+        paths: &[String],
+        force: bool,
+    ) -> Result<Vec<Removed>, ClientError> {
+        let mut lines = self
+            .send(
+                ApiRequest::post("/api/v0/block/rm")
+                    .args(paths)
+                    .with("force", force),
+            )
+            .await?
+            .lines();
         collect(&mut lines).await
     }
 
     /// Lists the links of blocks, one [`crate::http::model::dag::RefLine`] per line.
-    pub async fn refs(&self, paths: &[String], options: &RefsOptions) -> Result<Lines, ClientError> {
+    pub async fn refs(
+        &self,
+        paths: &[String],
+        options: &RefsOptions,
+    ) -> Result<Lines, ClientError> {
         let mut request = ApiRequest::post("/api/v0/refs")
             .args(paths)
             .with("recursive", options.recursive)
@@ -168,12 +199,19 @@ impl Client {
 
     /// Lists all blocks of the node, one [`crate::http::model::dag::RefLine`] per line.
     pub async fn refs_local(&self) -> Result<Lines, ClientError> {
-        Ok(self.send(ApiRequest::post("/api/v0/refs/local")).await?.lines())
+        Ok(self
+            .send(ApiRequest::post("/api/v0/refs/local"))
+            .await?
+            .lines())
     }
 
     /// Resolves a path to `/ipfs/CID`.
     pub async fn resolve(&self, path: &str) -> Result<String, ClientError> {
-        let reply: PathReply = self.send(ApiRequest::post("/api/v0/resolve").arg(path)).await?.json().await?;
+        let reply: PathReply = self
+            .send(ApiRequest::post("/api/v0/resolve").arg(path))
+            .await?
+            .json()
+            .await?;
         Ok(reply.path)
     }
 }

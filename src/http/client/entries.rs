@@ -11,17 +11,35 @@ use crate::{
 const MAX_ENTRIES: usize = 2_000_000;
 
 impl Client {
-    pub(crate) async fn entry_lines(&self, path: &str, select: EntrySelection) -> Result<Lines, ClientError> {
-        self.post_lines("/api/v1/entries", &EntriesRequest { path: path.into(), select }).await
+    pub(crate) async fn entry_lines(
+        &self,
+        path: &str,
+        select: EntrySelection,
+    ) -> Result<Lines, ClientError> {
+        self.post_lines(
+            "/api/v1/entries",
+            &EntriesRequest {
+                path: path.into(),
+                select,
+            },
+        )
+        .await
     }
 
-    pub(crate) async fn entries(&self, path: &str, select: EntrySelection) -> Result<Vec<EntryReply>, ClientError> {
+    pub(crate) async fn entries(
+        &self,
+        path: &str,
+        select: EntrySelection,
+    ) -> Result<Vec<EntryReply>, ClientError> {
         let mut lines = self.entry_lines(path, select).await?;
         let mut entries = Vec::new();
         while let Some(entry) = lines.next().await? {
             if entries.len() == MAX_ENTRIES {
                 let message = format!("{path} has more than {MAX_ENTRIES} entries");
-                return Err(ClientError::Refused { kind: Kind::Invalid, message });
+                return Err(ClientError::Refused {
+                    kind: Kind::Invalid,
+                    message,
+                });
             }
             entries.push(entry);
         }
@@ -30,7 +48,9 @@ impl Client {
 
     pub(crate) async fn entry(&self, path: &str) -> Result<EntryReply, ClientError> {
         let entry = self.entries(path, EntrySelection::Itself).await?.pop();
-        entry.ok_or_else(|| ClientError::Malformed { reason: format!("no description of {path}") })
+        entry.ok_or_else(|| ClientError::Malformed {
+            reason: format!("no description of {path}"),
+        })
     }
 }
 
@@ -38,7 +58,11 @@ impl EntryReply {
     /// How a request names this node, which is at `path` below `root`. Only roots are announced, so its own CID serves
     /// only where the API cannot take the path.
     pub(crate) fn address(&self, root: &str, path: &[u8]) -> String {
-        let whole = str::from_utf8(path).ok().map(|path| format!("{root}/{path}"));
-        whole.filter(|whole| DagPath::parse(whole).is_ok()).unwrap_or_else(|| self.cid.clone())
+        let whole = str::from_utf8(path)
+            .ok()
+            .map(|path| format!("{root}/{path}"));
+        whole
+            .filter(|whole| DagPath::parse(whole).is_ok())
+            .unwrap_or_else(|| self.cid.clone())
     }
 }

@@ -15,7 +15,9 @@ pub enum ClientError {
         message: String,
     },
     /// No daemon listens at the address.
-    #[error("no daemon answers at {address} ({reason}); start one with 'ipfs-kit daemon', or correct --api-url")]
+    #[error(
+        "no daemon answers at {address} ({reason}); start one with 'ipfs-kit daemon', or correct --api-url"
+    )]
     Unreachable {
         /// The API address.
         address: String,
@@ -34,7 +36,9 @@ pub enum ClientError {
         what: &'static str,
     },
     /// The connection broke during the request.
-    #[error("the connection to the daemon broke: {reason}; see whether it still runs, then ask again")]
+    #[error(
+        "the connection to the daemon broke: {reason}; see whether it still runs, then ask again"
+    )]
     Broken {
         /// The system's error.
         reason: String,
@@ -91,6 +95,10 @@ impl HasKind for ClientError {
 impl ClientError {
     /// An I/O error of a local file.
     pub fn file(path: &std::path::Path, error: &std::io::Error) -> Self {
-        ClientError::File { path: path.display().to_string(), kind: HasKind::kind(error), reason: error.to_string() }
+        ClientError::File {
+            path: path.display().to_string(),
+            kind: HasKind::kind(error),
+            reason: error.to_string(),
+        }
     }
 }

@@ -79,19 +79,40 @@ pub struct FilesWrite {
 impl Client {
     /// The metadata of a path in the tree or of an `/ipfs/…` path; with `local` also how much of it is stored locally.
     pub async fn files_stat(&self, path: &str, local: bool) -> Result<StatReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/files/stat").arg(path).with("with-local", local)).await?.json().await
+        self.send(
+            ApiRequest::post("/api/v0/files/stat")
+                .arg(path)
+                .with("with-local", local),
+        )
+        .await?
+        .json()
+        .await
     }
 
     /// Lists a directory in its order; with `long` also types, sizes and CIDs.
     pub async fn files_ls(&self, path: &str, long: bool) -> Result<Vec<LsEntry>, ClientError> {
-        let reply: LsReply =
-            self.send(ApiRequest::post("/api/v0/files/ls").arg(path).with("long", long)).await?.json().await?;
+        let reply: LsReply = self
+            .send(
+                ApiRequest::post("/api/v0/files/ls")
+                    .arg(path)
+                    .with("long", long),
+            )
+            .await?
+            .json()
+            .await?;
         Ok(reply.entries.unwrap_or_default())
     }
 
     /// Streams the bytes of a file.
-    pub async fn files_read(&self, path: &str, offset: u64, count: Option<u64>) -> Result<Reply, ClientError> {
-        let mut request = ApiRequest::post("/api/v0/files/read").arg(path).with("offset", offset);
+    pub async fn files_read(
+        &self,
+        path: &str,
+        offset: u64,
+        count: Option<u64>,
+    ) -> Result<Reply, ClientError> {
+        let mut request = ApiRequest::post("/api/v0/files/read")
+            .arg(path)
+            .with("offset", offset);
         if let Some(count) = count {
             request = request.with("count", count);
         }
@@ -115,11 +136,22 @@ impl Client {
                 false => ClientError::file(from, &e),
             })?,
         };
-        let Upload { body, boundary, mut counted, failure, .. } = upload::start(&[from], &AddOptions::default())?;
-        let mut request = ApiRequest::post("/api/v0/files/write").arg(path).with("offset", options.offset);
-        for (name, value) in
-            [("create", options.create), ("parents", options.parents), ("truncate", options.truncate), ("flush", flush)]
-        {
+        let Upload {
+            body,
+            boundary,
+            mut counted,
+            failure,
+            ..
+        } = upload::start(&[from], &AddOptions::default())?;
+        let mut request = ApiRequest::post("/api/v0/files/write")
+            .arg(path)
+            .with("offset", options.offset);
+        for (name, value) in [
+            ("create", options.create),
+            ("parents", options.parents),
+            ("truncate", options.truncate),
+            ("flush", flush),
+        ] {
             request = request.with(name, value);
         }
         if let Some(count) = options.count {
@@ -159,8 +191,12 @@ impl Client {
         attributes: &FilesAttributes,
         flush: bool,
     ) -> Result<(), ClientError> {
-        let request = ApiRequest::post("/api/v0/files/mkdir").arg(path).with("parents", parents).with("flush", flush);
-        self.send_without_reply(attributes.on(style.on(request))).await
+        let request = ApiRequest::post("/api/v0/files/mkdir")
+            .arg(path)
+            .with("parents", parents)
+            .with("flush", flush);
+        self.send_without_reply(attributes.on(style.on(request)))
+            .await
     }
 
     /// Copies an `/ipfs/…` path or a path of the tree.
@@ -172,48 +208,93 @@ impl Client {
         force: bool,
         flush: bool,
     ) -> Result<(), ClientError> {
-        let request = ApiRequest::post("/api/v0/files/cp").arg(from).arg(to).with("parents", parents);
-        self.send_without_reply(request.with("force", force).with("flush", flush)).await
+        let request = ApiRequest::post("/api/v0/files/cp")
+            .arg(from)
+            .arg(to)
+            .with("parents", parents);
+        self.send_without_reply(request.with("force", force).with("flush", flush))
+            .await
     }
 
     /// Moves a file or directory.
     pub async fn files_mv(&self, from: &str, to: &str, flush: bool) -> Result<(), ClientError> {
-        self.send_without_reply(ApiRequest::post("/api/v0/files/mv").arg(from).arg(to).with("flush", flush)).await
+        self.send_without_reply(
+            ApiRequest::post("/api/v0/files/mv")
+                .arg(from)
+                .arg(to)
+                .with("flush", flush),
+        )
+        .await
     }
 
     /// Removes paths.
-    pub async fn files_rm(&self, paths: &[String], recursive: bool, force: bool) -> Result<(), ClientError> {
-        let request = ApiRequest::post("/api/v0/files/rm").with("recursive", recursive).with("force", force);
+    pub async fn files_rm(
+        &self,
+        paths: &[String],
+        recursive: bool,
+        force: bool,
+    ) -> Result<(), ClientError> {
+        let request = ApiRequest::post("/api/v0/files/rm")
+            .with("recursive", recursive)
+            .with("force", force);
         self.send_without_reply(request.args(paths)).await
     }
 
     /// Makes all changes durable; returns the CID of the path.
     pub async fn files_flush(&self, path: &str) -> Result<String, ClientError> {
-        let reply: FlushReply = self.send(ApiRequest::post("/api/v0/files/flush").arg(path)).await?.json().await?;
+        let reply: FlushReply = self
+            .send(ApiRequest::post("/api/v0/files/flush").arg(path))
+            .await?
+            .json()
+            .await?;
         Ok(reply.cid)
     }
 
     /// Changes the CID version or hash function of a directory.
-    pub async fn files_chcid(&self, path: &str, style: &FilesStyle, flush: bool) -> Result<(), ClientError> {
-        self.send_without_reply(style.on(ApiRequest::post("/api/v0/files/chcid").arg(path).with("flush", flush))).await
+    pub async fn files_chcid(
+        &self,
+        path: &str,
+        style: &FilesStyle,
+        flush: bool,
+    ) -> Result<(), ClientError> {
+        self.send_without_reply(
+            style.on(ApiRequest::post("/api/v0/files/chcid")
+                .arg(path)
+                .with("flush", flush)),
+        )
+        .await
     }
 
     /// Sets permission bits.
     pub async fn files_chmod(&self, mode: u32, path: &str, flush: bool) -> Result<(), ClientError> {
-        let request = ApiRequest::post("/api/v0/files/chmod").arg(format!("{mode:04o}")).arg(path);
+        let request = ApiRequest::post("/api/v0/files/chmod")
+            .arg(format!("{mode:04o}"))
+            .arg(path);
         self.send_without_reply(request.with("flush", flush)).await
     }
 
     /// Sets the modification time; `None` = now.
-    pub async fn files_touch(&self, path: &str, mtime: Option<(i64, u32)>, flush: bool) -> Result<(), ClientError> {
-        let request = ApiRequest::post("/api/v0/files/touch").arg(path).with("flush", flush);
-        self.send_without_reply(FilesAttributes { mode: None, mtime }.on(request)).await
+    pub async fn files_touch(
+        &self,
+        path: &str,
+        mtime: Option<(i64, u32)>,
+        flush: bool,
+    ) -> Result<(), ClientError> {
+        let request = ApiRequest::post("/api/v0/files/touch")
+            .arg(path)
+            .with("flush", flush);
+        self.send_without_reply(FilesAttributes { mode: None, mtime }.on(request))
+            .await
     }
 
     /// Replaces the root of the tree (`None` = an empty directory); returns the CID of the old one.
     pub async fn files_chroot(&self, root: Option<&str>) -> Result<String, ClientError> {
         let request = ApiRequest::post("/api/v0/files/chroot").with("confirm", true);
-        let request = if let Some(root) = root { request.arg(root) } else { request };
+        let request = if let Some(root) = root {
+            request.arg(root)
+        } else {
+            request
+        };
         let reply: FlushReply = self.send(request).await?.json().await?;
         Ok(reply.cid)
     }

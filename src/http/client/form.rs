@@ -38,7 +38,11 @@ impl Client {
         query: &[(&'static str, &str)],
         file: &Path,
     ) -> Result<Reply, ClientError> {
-        let request = query.iter().fold(ApiRequest::post(path), |request, (name, value)| request.with(name, value));
+        let request = query
+            .iter()
+            .fold(ApiRequest::post(path), |request, (name, value)| {
+                request.with(name, value)
+            });
         self.send_files(request, &[file.to_owned()], |_| ()).await
     }
 
@@ -83,7 +87,11 @@ impl Client {
         };
         progress(*counted.borrow());
         // A local read error is the cause of the broken request.
-        match failure.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        match failure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+        {
             Some(error) => Err(error),
             None => outcome,
         }
@@ -96,12 +104,26 @@ fn read(
     pieces: &mpsc::Sender<Result<Bytes, std::io::Error>>,
     count: &watch::Sender<u64>,
 ) -> Result<(), ReadError> {
-    let send = |bytes: Vec<u8>| pieces.blocking_send(Ok(bytes.into())).map_err(|_| ReadError::Cancelled);
+    let send = |bytes: Vec<u8>| {
+        pieces
+            .blocking_send(Ok(bytes.into()))
+            .map_err(|_| ReadError::Cancelled)
+    };
     let mut done = 0;
     for (i, path) in paths.iter().enumerate() {
-        send(head(boundary, b"", &Attributes::default(), "application/octet-stream", i == 0))?;
+        send(head(
+            boundary,
+            b"",
+            &Attributes::default(),
+            "application/octet-stream",
+            i == 0,
+        ))?;
         let stdin = path.as_os_str() == "-";
-        let name: &Path = if stdin { Path::new("standard input") } else { path };
+        let name: &Path = if stdin {
+            Path::new("standard input")
+        } else {
+            path
+        };
         let fail = |e: std::io::Error| ReadError::Failed(ClientError::file(name, &e));
         let mut from: Box<dyn Read> = match stdin {
             true => Box::new(std::io::stdin().lock()),
@@ -144,7 +166,12 @@ mod tests {
             request.extend_from_slice(&piece[..count]);
         }
         let body = "{\"Name\":\"\",\"Hash\":\"bafkqaaa\"}\n";
-        write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        write!(
+            stream,
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .unwrap();
         let _ = stream.read_to_end(&mut request);
     }
 
@@ -165,9 +192,22 @@ mod tests {
                 }
             };
             if round % 2 == 0 {
-                client.dag_import(&paths, ImportOptions { pin_roots: false, stats: false }, progress).await.unwrap();
+                client
+                    .dag_import(
+                        &paths,
+                        ImportOptions {
+                            pin_roots: false,
+                            stats: false,
+                        },
+                        progress,
+                    )
+                    .await
+                    .unwrap();
             } else {
-                client.add(&paths[0], &AddOptions::default(), progress).await.unwrap();
+                client
+                    .add(&paths[0], &AddOptions::default(), progress)
+                    .await
+                    .unwrap();
             }
             assert_eq!(last, BYTES, "round {round}");
         }

@@ -4,8 +4,16 @@ use super::{Client, ClientError, Lines, transport::ApiRequest};
 
 impl Client {
     /// What the tasks of a job print.
-    pub(crate) async fn job_logs(&self, id: &str, follow: bool, failed: bool) -> Result<Lines, ClientError> {
-        let request = ApiRequest::get("/api/v1/jobs/logs").with("id", id).with("follow", follow).with("failed", failed);
+    pub(crate) async fn job_logs(
+        &self,
+        id: &str,
+        follow: bool,
+        failed: bool,
+    ) -> Result<Lines, ClientError> {
+        let request = ApiRequest::get("/api/v1/jobs/logs")
+            .with("id", id)
+            .with("follow", follow)
+            .with("failed", failed);
         Ok(self.send(request).await?.lines())
     }
 }

@@ -63,7 +63,10 @@ struct KeyEntry {
 impl KuboApi {
     /// A client for the API at `url`; sends no request yet.
     pub fn connect(url: &str) -> Result<KuboApi, ClientError> {
-        Ok(KuboApi { client: Client::connect(url)?, pool: Pool::new(url)? })
+        Ok(KuboApi {
+            client: Client::connect(url)?,
+            pool: Pool::new(url)?,
+        })
     }
 
     /// The identity of the Kubo node.
@@ -76,13 +79,18 @@ impl KuboApi {
     }
 
     /// Applies the time limit, and converts errors.
-    async fn within<T>(&self, work: impl Future<Output = Result<T, ClientError>>) -> Result<T, ContentError> {
+    async fn within<T>(
+        &self,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ContentError> {
         match tokio::time::timeout(RESPONSE_TIMEOUT, work).await {
-            Ok(Err(ClientError::Unreachable { reason, .. })) => {
-                Err(self.broken(format!("no answer ({reason}); start Kubo with 'ipfs daemon', or correct the address")))
-            }
+            Ok(Err(ClientError::Unreachable { reason, .. })) => Err(self.broken(format!(
+                "no answer ({reason}); start Kubo with 'ipfs daemon', or correct the address"
+            ))),
             Ok(done) => done.map_err(|e| self.broken(e)),
-            Err(_) => Err(self.broken(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs()))),
+            Err(_) => {
+                Err(self.broken(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))
+            }
         }
     }
 
@@ -97,24 +105,37 @@ impl KuboApi {
     async fn request_block(&self, cid: &Cid) -> Result<SourceBlock, ClientError> {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = Method::POST;
-        *request.uri_mut() = ApiRequest::post("/api/v0/block/get").arg(cid).with("offline", true).uri()?;
+        *request.uri_mut() = ApiRequest::post("/api/v0/block/get")
+            .arg(cid)
+            .with("offline", true)
+            .uri()?;
         let agent = HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
         let response = self.pool.send(request).await?;
         let fine = response.status() == StatusCode::OK;
-        let limit = if fine { MAX_BLOCK_BYTES } else { MAX_ERROR_BYTES };
+        let limit = if fine {
+            MAX_BLOCK_BYTES
+        } else {
+            MAX_ERROR_BYTES
+        };
         let (status, mut body) = (response.status(), response.into_body());
         let mut data = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|e| ClientError::Broken { reason: e.to_string() })?;
-            let Ok(piece) = frame.into_data() else { continue };
+            let frame = frame.map_err(|e| ClientError::Broken {
+                reason: e.to_string(),
+            })?;
+            let Ok(piece) = frame.into_data() else {
+                continue;
+            };
             if data.len() + piece.len() > limit {
                 // The rest stays unread, so the connection cannot be reused.
                 return match fine {
-                    true => {
-                        Ok(SourceBlock::Bad(format!("it is over the {MAX_BLOCK_BYTES} bytes that a block may have")))
-                    }
-                    false => Err(ClientError::Malformed { reason: format!("{status}, and an endless text") }),
+                    true => Ok(SourceBlock::Bad(format!(
+                        "it is over the {MAX_BLOCK_BYTES} bytes that a block may have"
+                    ))),
+                    false => Err(ClientError::Malformed {
+                        reason: format!("{status}, and an endless text"),
+                    }),
                 };
             }
             data.extend_from_slice(&piece);
@@ -126,7 +147,9 @@ impl KuboApi {
             Ok(body) => body.message,
             Err(_) => {
                 let text: String = String::from_utf8_lossy(&data).chars().take(300).collect();
-                return Err(ClientError::Malformed { reason: format!("{status}: {}", text.trim()) });
+                return Err(ClientError::Malformed {
+                    reason: format!("{status}: {}", text.trim()),
+                });
             }
         };
         // Kubo says "ipld: could not find CID", ipfs-kit "CID was not found locally".
@@ -139,7 +162,11 @@ impl KuboApi {
 
     fn read(&self, line: PinLine, kind: PinKind) -> Result<Pin, ContentError> {
         let cid = cid::parse(&line.cid).map_err(|e| self.broken(format!("a pin: {e}")))?;
-        Ok(Pin { cid, kind, name: fitting_name(Some(line.name)) })
+        Ok(Pin {
+            cid,
+            kind,
+            name: fitting_name(Some(line.name)),
+        })
     }
 }
 
@@ -150,14 +177,22 @@ impl ImportSource for KuboApi {
 
     fn pins(&self) -> BoxStream<'_, Result<Pin, ContentError>> {
         // In this order, a pin that becomes recursive between the two listings is in both; otherwise in neither.
-        let kinds = [("direct", PinKind::Direct), ("recursive", PinKind::Recursive)];
+        let kinds = [
+            ("direct", PinKind::Direct),
+            ("recursive", PinKind::Recursive),
+        ];
         let listings = stream::iter(kinds).then(move |(name, kind)| async move {
-            let query = PinQuery { kind: name.into(), names: true, ..PinQuery::default() };
+            let query = PinQuery {
+                kind: name.into(),
+                names: true,
+                ..PinQuery::default()
+            };
             let lines = self.client.pins(&query);
             let lines = self.within(lines).await?;
             Ok::<_, ContentError>(stream::try_unfold(lines, move |mut lines| async move {
                 let line = self.within(lines.next::<PinLine>()).await?;
-                line.map(|line| Ok((self.read(line, kind)?, lines))).transpose()
+                line.map(|line| Ok((self.read(line, kind)?, lines)))
+                    .transpose()
             }))
         });
         listings.try_flatten().boxed()
@@ -166,7 +201,9 @@ impl ImportSource for KuboApi {
     fn files_root(&self) -> BoxFuture<'_, Result<Option<Cid>, ContentError>> {
         async {
             let stat = self.within(self.client.files_stat("/", false)).await?;
-            cid::parse(&stat.hash).map(Some).map_err(|e| self.broken(format!("the files tree's root: {e}")))
+            cid::parse(&stat.hash)
+                .map(Some)
+                .map_err(|e| self.broken(format!("the files tree's root: {e}")))
         }
         .boxed()
     }
@@ -197,7 +234,11 @@ impl ImportSource for KuboApi {
 impl Client {
     /// The names of the keys in Kubo's keystore.
     async fn key_list(&self) -> Result<Vec<String>, ClientError> {
-        let list: KeyList = self.send(ApiRequest::post("/api/v0/key/list")).await?.json().await?;
+        let list: KeyList = self
+            .send(ApiRequest::post("/api/v0/key/list"))
+            .await?
+            .json()
+            .await?;
         Ok(list.keys.into_iter().map(|key| key.name).collect())
     }
 }

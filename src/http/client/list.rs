@@ -15,8 +15,14 @@ impl Client {
     /// Lists the directories at CIDs or paths, one after the other, in the order in which the node finds the entries.
     /// Without `look` entries have no type and size, and their blocks need not be read.
     pub async fn ls(&self, paths: &[String], look: bool) -> Result<Listing, ClientError> {
-        let request = ApiRequest::post("/api/v0/ls").with("stream", true).with("resolve-type", look).with("size", look);
-        Ok(Listing { lines: self.send(request.args(paths)).await?.lines(), ready: VecDeque::new() })
+        let request = ApiRequest::post("/api/v0/ls")
+            .with("stream", true)
+            .with("resolve-type", look)
+            .with("size", look);
+        Ok(Listing {
+            lines: self.send(request.args(paths)).await?.lines(),
+            ready: VecDeque::new(),
+        })
     }
 }
 
@@ -24,9 +30,16 @@ impl Listing {
     /// The next entry with the requested path of its directory; `None` at the end. An empty directory yields nothing.
     pub async fn next(&mut self) -> Result<Option<(String, LsLink)>, ClientError> {
         while self.ready.is_empty() {
-            let Some(reply) = self.lines.next::<LsReply>().await? else { return Ok(None) };
+            let Some(reply) = self.lines.next::<LsReply>().await? else {
+                return Ok(None);
+            };
             for object in reply.objects {
-                self.ready.extend(object.links.into_iter().map(|link| (object.hash.clone(), link)));
+                self.ready.extend(
+                    object
+                        .links
+                        .into_iter()
+                        .map(|link| (object.hash.clone(), link)),
+                );
             }
         }
         Ok(self.ready.pop_front())

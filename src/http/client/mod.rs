@@ -41,8 +41,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use transport::{ApiRequest, Link, Transport};
 
 use super::model::{
-    ClusterReply, HealthReply, IdReply, InitRequest, RoutingEvent, StatusReply, Strings, SwarmPeer, SwarmPeers,
-    TaskReply, TaskReport, TaskRequest, TokenReply, TokenRequest, VersionReply,
+    ClusterReply, HealthReply, IdReply, InitRequest, RoutingEvent, StatusReply, Strings, SwarmPeer,
+    SwarmPeers, TaskReply, TaskReport, TaskRequest, TokenReply, TokenRequest, VersionReply,
 };
 use super::rest::waits::{REQUEST, WaitsReply};
 
@@ -79,7 +79,15 @@ impl Client {
     }
 
     fn over(link: Link) -> Self {
-        Client { transport: Transport { link, authorization: None }, limit: None, no_limit: false, every: Vec::new() }
+        Client {
+            transport: Transport {
+                link,
+                authorization: None,
+            },
+            limit: None,
+            no_limit: false,
+            every: Vec::new(),
+        }
     }
 
     /// The same client, which sends a token of `ipfs-kit auth create`. White space around it is ignored.
@@ -88,7 +96,8 @@ impl Client {
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ClientError::Token);
         }
-        let mut authorization = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
+        let mut authorization =
+            HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
         authorization.set_sensitive(true);
         self.transport.authorization = Some(Box::new(authorization));
         Ok(self)
@@ -127,7 +136,11 @@ impl Client {
     /// The same client, which waits for replies without a limit, while the node keeps its own for missing blocks.
     #[cfg(not(fuzzing))]
     pub(crate) fn with_node_timeout(self) -> Self {
-        Client { limit: None, no_limit: false, ..self }
+        Client {
+            limit: None,
+            no_limit: false,
+            ..self
+        }
     }
 
     /// The same client, whose requests never use the network.
@@ -180,7 +193,10 @@ impl Client {
 
     /// The blocks that the node waits for from the network.
     pub async fn waits(&self) -> Result<WaitsReply, ClientError> {
-        self.clone().with_timeout(Some(PROBE)).get_json("/api/v1/waits", &[]).await
+        self.clone()
+            .with_timeout(Some(PROBE))
+            .get_json("/api/v1/waits", &[])
+            .await
     }
 
     /// The time limit.
@@ -194,7 +210,11 @@ impl Client {
         path: &'static str,
         query: &[(&'static str, &str)],
     ) -> Result<T, ClientError> {
-        let ask = query.iter().fold(ApiRequest::get(path), |ask, (name, value)| ask.with(name, value));
+        let ask = query
+            .iter()
+            .fold(ApiRequest::get(path), |ask, (name, value)| {
+                ask.with(name, value)
+            });
         self.send(ask).await?.json().await
     }
 
@@ -209,25 +229,47 @@ impl Client {
         path: &'static str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.send(ApiRequest::post(path).json(body)).await?.json().await
+        self.send(ApiRequest::post(path).json(body))
+            .await?
+            .json()
+            .await
     }
 
     /// As [`Client::post_json`], for a reply with one JSON value a line.
-    pub async fn post_lines(&self, path: &'static str, body: &impl Serialize) -> Result<Lines, ClientError> {
+    pub async fn post_lines(
+        &self,
+        path: &'static str,
+        body: &impl Serialize,
+    ) -> Result<Lines, ClientError> {
         Ok(self.send(ApiRequest::post(path).json(body)).await?.lines())
     }
 
     /// Calls a route of Kubo's RPC, such as `/api/v0/ping`, with its arguments (`arg`) and options. Read the reply with
     /// [`Reply::json`], [`Reply::lines`] or [`Reply::bytes`].
-    pub async fn call_kubo(&self, path: &'static str, query: &[(&'static str, &str)]) -> Result<Reply, ClientError> {
-        self.send(query.iter().fold(ApiRequest::post(path), |ask, (name, value)| ask.with(name, value))).await
+    pub async fn call_kubo(
+        &self,
+        path: &'static str,
+        query: &[(&'static str, &str)],
+    ) -> Result<Reply, ClientError> {
+        self.send(
+            query
+                .iter()
+                .fold(ApiRequest::post(path), |ask, (name, value)| {
+                    ask.with(name, value)
+                }),
+        )
+        .await
     }
 
     async fn send(&self, mut ask: ApiRequest) -> Result<Reply, ClientError> {
         ask.limit = self.limit;
         ask.query.extend(self.every.iter().cloned());
         // Kubo's `timeout` is for the whole reply, that of `/api/v1` for each piece of it.
-        let name = if ask.path.starts_with("/api/v0/") { "block-timeout" } else { "timeout" };
+        let name = if ask.path.starts_with("/api/v0/") {
+            "block-timeout"
+        } else {
+            "timeout"
+        };
         if let Some(limit) = self.limit {
             ask = ask.with(name, format!("{}ms", limit.as_millis()));
         } else if self.no_limit {
@@ -238,35 +280,57 @@ impl Client {
 
     /// The identity of the node.
     pub async fn id(&self) -> Result<IdReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/id")).await?.json().await
+        self.send(ApiRequest::post("/api/v0/id"))
+            .await?
+            .json()
+            .await
     }
 
     /// The identity of another peer; the node connects to it if necessary.
     pub async fn id_of(&self, peer: &str) -> Result<IdReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/id").arg(peer)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/id").arg(peer))
+            .await?
+            .json()
+            .await
     }
 
     /// The version of the node.
     pub async fn version(&self) -> Result<VersionReply, ClientError> {
-        self.send(ApiRequest::post("/api/v0/version")).await?.json().await
+        self.send(ApiRequest::post("/api/v0/version"))
+            .await?
+            .json()
+            .await
     }
 
     /// The peers that the node is connected to.
     pub async fn peers(&self) -> Result<Vec<SwarmPeer>, ClientError> {
-        let reply: SwarmPeers =
-            self.send(ApiRequest::post("/api/v0/swarm/peers").with("verbose", true)).await?.json().await?;
+        let reply: SwarmPeers = self
+            .send(ApiRequest::post("/api/v0/swarm/peers").with("verbose", true))
+            .await?
+            .json()
+            .await?;
         Ok(reply.peers.unwrap_or_default())
     }
 
     /// Connects the node to a multiaddress; returns the result as text.
     pub async fn connect_to(&self, address: &str) -> Result<Vec<String>, ClientError> {
-        let reply: Strings = self.send(ApiRequest::post("/api/v0/swarm/connect").arg(address)).await?.json().await?;
+        let reply: Strings = self
+            .send(ApiRequest::post("/api/v0/swarm/connect").arg(address))
+            .await?
+            .json()
+            .await?;
         Ok(reply.strings)
     }
 
     /// The provider records of a CID in the DHT; waits for the end of the query.
-    pub async fn find_providers(&self, cid: &str, limit: usize) -> Result<Vec<RoutingEvent>, ClientError> {
-        let ask = ApiRequest::post("/api/v0/routing/findprovs").arg(cid).with("num-providers", limit);
+    pub async fn find_providers(
+        &self,
+        cid: &str,
+        limit: usize,
+    ) -> Result<Vec<RoutingEvent>, ClientError> {
+        let ask = ApiRequest::post("/api/v0/routing/findprovs")
+            .arg(cid)
+            .with("num-providers", limit);
         let mut lines = self.send(ask).await?.lines();
         let mut out = Vec::new();
         while let Some(event) = lines.next().await? {
@@ -276,8 +340,19 @@ impl Client {
     }
 
     /// Stores the bytes of a file (`-` = standard input) as the value of a key in the DHT.
-    pub async fn put_value(&self, key: &str, file: std::path::PathBuf) -> Result<RoutingEvent, ClientError> {
-        self.send_files(ApiRequest::post("/api/v0/routing/put").arg(key), &[file], |_| ()).await?.json().await
+    pub async fn put_value(
+        &self,
+        key: &str,
+        file: std::path::PathBuf,
+    ) -> Result<RoutingEvent, ClientError> {
+        self.send_files(
+            ApiRequest::post("/api/v0/routing/put").arg(key),
+            &[file],
+            |_| (),
+        )
+        .await?
+        .json()
+        .await
     }
 
     /// Creates a cluster with the node as its first master.
@@ -322,8 +397,14 @@ impl Client {
 
     /// The node's metrics in the text format of OpenMetrics.
     pub async fn metrics(&self) -> Result<String, ClientError> {
-        let text = self.send(ApiRequest::get("/metrics")).await?.bytes().await?;
-        String::from_utf8(text).map_err(|e| ClientError::Malformed { reason: e.to_string() })
+        let text = self
+            .send(ApiRequest::get("/metrics"))
+            .await?
+            .bytes()
+            .await?;
+        String::from_utf8(text).map_err(|e| ClientError::Malformed {
+            reason: e.to_string(),
+        })
     }
 
     /// Whether the node has opened the repo in `folder`; false when it cannot be reached.

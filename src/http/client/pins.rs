@@ -26,7 +26,9 @@ impl Client {
         name: Option<&str>,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Vec<String>, ClientError> {
-        let mut request = ApiRequest::post("/api/v0/pin/add").args(paths).with("recursive", recursive);
+        let mut request = ApiRequest::post("/api/v0/pin/add")
+            .args(paths)
+            .with("recursive", recursive);
         // Progress events keep the time limit from expiring while the daemon traverses a large DAG.
         request = request.with("progress", true);
         if let Some(name) = name {
@@ -42,33 +44,54 @@ impl Client {
         }
         if pins.len() != paths.len() {
             let reason = "the daemon closed the response before all pins were added; it may have been stopped";
-            return Err(ClientError::Broken { reason: reason.into() });
+            return Err(ClientError::Broken {
+                reason: reason.into(),
+            });
         }
         Ok(pins)
     }
 
     /// Removes pins: all of them, or none when one does not exist. Without `recursive` only direct ones.
-    pub async fn unpin(&self, paths: &[String], recursive: bool) -> Result<Vec<String>, ClientError> {
-        let request = ApiRequest::post("/api/v0/pin/rm").args(paths).with("recursive", recursive).with("explain", true);
+    pub async fn unpin(
+        &self,
+        paths: &[String],
+        recursive: bool,
+    ) -> Result<Vec<String>, ClientError> {
+        let request = ApiRequest::post("/api/v0/pin/rm")
+            .args(paths)
+            .with("recursive", recursive)
+            .with("explain", true);
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
     /// Pins `to` recursively in place of `from`, whose pin is removed if `unpin`. Returns both CIDs.
-    pub async fn pin_update(&self, from: &str, to: &str, unpin: bool) -> Result<Vec<String>, ClientError> {
-        let request = ApiRequest::post("/api/v0/pin/update").arg(from).arg(to).with("unpin", unpin);
+    pub async fn pin_update(
+        &self,
+        from: &str,
+        to: &str,
+        unpin: bool,
+    ) -> Result<Vec<String>, ClientError> {
+        let request = ApiRequest::post("/api/v0/pin/update")
+            .arg(from)
+            .arg(to)
+            .with("unpin", unpin);
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
     /// Checks that the DAGs of `paths`, or without any those of all recursive pins, are complete: one
     /// [`crate::http::model::PinVerifyLine`] for each incomplete one, and with `verbose` for complete ones too.
     pub async fn pin_verify(&self, paths: &[String], verbose: bool) -> Result<Lines, ClientError> {
-        let request = ApiRequest::post("/api/v0/pin/verify").args(paths).with("verbose", verbose);
+        let request = ApiRequest::post("/api/v0/pin/verify")
+            .args(paths)
+            .with("verbose", verbose);
         Ok(self.send(request).await?.lines())
     }
 
     /// Lists pins, one [`crate::http::model::PinLine`] per line.
     pub async fn pins(&self, query: &PinQuery) -> Result<Lines, ClientError> {
-        let mut request = ApiRequest::post("/api/v0/pin/ls").with("stream", true).with("names", query.names);
+        let mut request = ApiRequest::post("/api/v0/pin/ls")
+            .with("stream", true)
+            .with("names", query.names);
         if !query.kind.is_empty() {
             request = request.with("type", &query.kind);
         }

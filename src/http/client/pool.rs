@@ -28,7 +28,11 @@ impl Pool {
         match address::api_target(url)? {
             ApiTarget::Unix(path) => Pool::of_socket(&path),
             ApiTarget::Tcp { host, port, tls } => {
-                let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+                let authority = if host.contains(':') {
+                    format!("[{host}]:{port}")
+                } else {
+                    format!("{host}:{port}")
+                };
                 let origin = format!("{}://{authority}", if tls { "https" } else { "http" });
                 Pool::build(authority, origin, None, None)
             }
@@ -37,7 +41,12 @@ impl Pool {
 
     pub fn of_socket(path: &Path) -> Result<Pool, ClientError> {
         let socket = ShortPath::of(path).map_err(|error| ClientError::file(path, &error))?;
-        Pool::build(path.display().to_string(), "http://localhost".into(), Some(Arc::new(socket)), None)
+        Pool::build(
+            path.display().to_string(),
+            "http://localhost".into(),
+            Some(Arc::new(socket)),
+            None,
+        )
     }
 
     #[cfg(not(fuzzing))]
@@ -57,26 +66,42 @@ impl Pool {
         ca_file: Option<&Path>,
     ) -> Result<Pool, ClientError> {
         let unix_socket = socket.as_ref().map(|socket| socket.path.clone());
-        let options = ClientOptions { unix_socket, ca_file: ca_file.map(Path::to_owned), ..ClientOptions::default() };
+        let options = ClientOptions {
+            unix_socket,
+            ca_file: ca_file.map(Path::to_owned),
+            ..ClientOptions::default()
+        };
         let client = web::Client::new(options).map_err(|error| explain(&authority, error))?;
-        Ok(Pool { authority, origin, socket, client })
+        Ok(Pool {
+            authority,
+            origin,
+            socket,
+            client,
+        })
     }
 
     /// Sends a request whose URI has no host.
     pub async fn send(&self, mut request: Request) -> Result<Response, ClientError> {
         let uri = format!("{}{}", self.origin, request.uri()).parse::<axum::http::Uri>();
-        *request.uri_mut() = uri
-            .map_err(|error| ClientError::Unreachable { address: self.authority.clone(), reason: error.to_string() })?;
-        self.client.send(request).await.map_err(|error| explain(&self.authority, error))
+        *request.uri_mut() = uri.map_err(|error| ClientError::Unreachable {
+            address: self.authority.clone(),
+            reason: error.to_string(),
+        })?;
+        self.client
+            .send(request)
+            .await
+            .map_err(|error| explain(&self.authority, error))
     }
 }
 
 fn explain(authority: &str, error: WebError) -> ClientError {
     let address = authority.to_owned();
     match error {
-        WebError::File { path, reason } => {
-            ClientError::File { path: path.display().to_string(), kind: Kind::Invalid, reason }
-        }
+        WebError::File { path, reason } => ClientError::File {
+            path: path.display().to_string(),
+            kind: Kind::Invalid,
+            reason,
+        },
         WebError::Unreachable { reason, .. } if reason.contains("certificate") => {
             ClientError::Certificate { address, reason }
         }

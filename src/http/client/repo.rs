@@ -8,20 +8,31 @@ use crate::http::model::repo::{RepoStat, RepoVersion};
 impl Client {
     /// Returns repo statistics; with `size_only` only sizes.
     pub async fn repo_stat(&self, size_only: bool) -> Result<RepoStat, ClientError> {
-        self.send(ApiRequest::post("/api/v0/repo/stat").with("size-only", size_only)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/repo/stat").with("size-only", size_only))
+            .await?
+            .json()
+            .await
     }
 
     /// Collects garbage: one [`crate::http::model::repo::GcLine`] for each removed block, none when `silent`.
     pub async fn repo_gc(&self, stream_errors: bool, silent: bool) -> Result<Lines, ClientError> {
-        let request = ApiRequest::post("/api/v0/repo/gc").with("stream-errors", stream_errors).with("silent", silent);
+        let request = ApiRequest::post("/api/v0/repo/gc")
+            .with("stream-errors", stream_errors)
+            .with("silent", silent);
         Ok(self.send(request).await?.lines())
     }
 
     /// Verifies all files of the repo: one [`crate::http::model::repo::VerifyLine`] for each damaged block or file, and
     /// some for progress. Damaged blocks are removed with `drop`, or fetched again with `heal`, the time limit of each.
     /// Ends with an error when damage remains.
-    pub async fn repo_verify(&self, drop: bool, heal: Option<Duration>) -> Result<Lines, ClientError> {
-        let mut request = ApiRequest::post("/api/v0/repo/verify").with("drop", drop).with("heal", heal.is_some());
+    pub async fn repo_verify(
+        &self,
+        drop: bool,
+        heal: Option<Duration>,
+    ) -> Result<Lines, ClientError> {
+        let mut request = ApiRequest::post("/api/v0/repo/verify")
+            .with("drop", drop)
+            .with("heal", heal.is_some());
         if let Some(limit) = heal {
             request = request.with("heal-timeout", format!("{}ms", limit.as_millis()));
         }
@@ -30,6 +41,11 @@ impl Client {
 
     /// The version of the repo's layout.
     pub async fn repo_version(&self) -> Result<String, ClientError> {
-        Ok(self.send(ApiRequest::post("/api/v0/repo/version")).await?.json::<RepoVersion>().await?.version)
+        Ok(self
+            .send(ApiRequest::post("/api/v0/repo/version"))
+            .await?
+            .json::<RepoVersion>()
+            .await?
+            .version)
     }
 }

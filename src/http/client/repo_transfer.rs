@@ -32,12 +32,24 @@ impl Client {
     }
 
     /// The first half of [`Client::repo_export`]: writes the file of state, and reads it back.
-    pub(crate) async fn export_state(&self, writer: &ExportWriter) -> Result<StateSummary, ClientError> {
-        let mut reply = match self.send(ApiRequest::post("/api/v1/repo/export/state")).await {
-            Err(ClientError::Refused { kind: Kind::NotFound, .. }) => {
+    pub(crate) async fn export_state(
+        &self,
+        writer: &ExportWriter,
+    ) -> Result<StateSummary, ClientError> {
+        let mut reply = match self
+            .send(ApiRequest::post("/api/v1/repo/export/state"))
+            .await
+        {
+            Err(ClientError::Refused {
+                kind: Kind::NotFound,
+                ..
+            }) => {
                 let what = "metadata, datasets, models, pin requests and names";
                 let omitted = vec![Omission::new(what, "upgrade the daemon, and export again")];
-                return Ok(StateSummary { omitted, ..StateSummary::default() });
+                return Ok(StateSummary {
+                    omitted,
+                    ..StateSummary::default()
+                });
             }
             reply => reply?,
         };
@@ -51,7 +63,9 @@ impl Client {
         file.sync_all().map_err(failed)?;
 
         let summary = StateSummary::read(&path).await;
-        summary.map_err(|error| ClientError::Broken { reason: format!("{}: {error}", path.display()) })
+        summary.map_err(|error| ClientError::Broken {
+            reason: format!("{}: {error}", path.display()),
+        })
     }
 
     /// The second half: writes blocks and pins.
@@ -65,7 +79,9 @@ impl Client {
         let mut done = None;
         while let Some(piece) = reply.next().await? {
             buffer.extend_from_slice(&piece);
-            while let Some(frame) = unframe(&mut buffer).map_err(|reason| ClientError::Malformed { reason })? {
+            while let Some(frame) =
+                unframe(&mut buffer).map_err(|reason| ClientError::Malformed { reason })?
+            {
                 match frame {
                     ExportPiece::Car(piece) => {
                         bytes += piece.len() as u64;
@@ -81,12 +97,17 @@ impl Client {
         }
         match done {
             Some(done) if buffer.is_empty() => Ok((writer, done)),
-            _ => Err(ClientError::Broken { reason: "the export ended before it was whole".into() }),
+            _ => Err(ClientError::Broken {
+                reason: "the export ended before it was whole".into(),
+            }),
         }
     }
 
     /// Brings another repo into the node; one [`crate::content::moving::MoveEvent`] a line.
     pub async fn repo_import(&self, request: &ImportRequest) -> Result<Lines, ClientError> {
-        Ok(self.send(ApiRequest::post("/api/v1/repo/import").json(request)).await?.lines())
+        Ok(self
+            .send(ApiRequest::post("/api/v1/repo/import").json(request))
+            .await?
+            .lines())
     }
 }

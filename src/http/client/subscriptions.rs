@@ -7,13 +7,36 @@ use crate::http::rpc::pubsub::encode;
 
 impl Client {
     /// The events of these topics, heartbeats included.
-    pub(crate) async fn events(&self, topics: &[String], after: Option<u64>) -> Result<Lines, ClientError> {
-        let request = ApiRequest::get("/api/v1/events").with("format", "lines").with("topics", topics.join(","));
-        Ok(self.send(after.into_iter().fold(request, |request, id| request.with("after", id))).await?.lines())
+    pub(crate) async fn events(
+        &self,
+        topics: &[String],
+        after: Option<u64>,
+    ) -> Result<Lines, ClientError> {
+        let request = ApiRequest::get("/api/v1/events")
+            .with("format", "lines")
+            .with("topics", topics.join(","));
+        Ok(self
+            .send(
+                after
+                    .into_iter()
+                    .fold(request, |request, id| request.with("after", id)),
+            )
+            .await?
+            .lines())
     }
 
     /// Publishes a file, or with `-` standard input, as one message.
-    pub(crate) async fn pubsub_publish(&self, topic: &str, file: PathBuf) -> Result<(), ClientError> {
-        self.send_files(ApiRequest::post("/api/v0/pubsub/pub").arg(encode(topic)), &[file], |_| ()).await.map(drop)
+    pub(crate) async fn pubsub_publish(
+        &self,
+        topic: &str,
+        file: PathBuf,
+    ) -> Result<(), ClientError> {
+        self.send_files(
+            ApiRequest::post("/api/v0/pubsub/pub").arg(encode(topic)),
+            &[file],
+            |_| (),
+        )
+        .await
+        .map(drop)
     }
 }

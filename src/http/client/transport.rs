@@ -68,7 +68,10 @@ impl ApiRequest {
     }
 
     pub fn get(path: &'static str) -> ApiRequest {
-        ApiRequest { method: Method::GET, ..ApiRequest::post(path) }
+        ApiRequest {
+            method: Method::GET,
+            ..ApiRequest::post(path)
+        }
     }
 
     pub fn arg(self, value: impl ToString) -> ApiRequest {
@@ -78,7 +81,9 @@ impl ApiRequest {
     /// Adds several arguments: to the URI, whose length is limited, or as the lines of a file when they are long.
     pub fn args(self, values: &[String]) -> ApiRequest {
         // Arguments that do not fit on a line stay in the URI, even if the node then refuses it as too long.
-        let lines = values.iter().all(|v| !v.is_empty() && v.trim() == v && !v.contains('\n'));
+        let lines = values
+            .iter()
+            .all(|v| !v.is_empty() && v.trim() == v && !v.contains('\n'));
         if !lines || values.iter().map(String::len).sum::<usize>() <= ARGS_BYTES {
             return values.iter().fold(self, |ask, value| ask.arg(value));
         }
@@ -109,7 +114,9 @@ impl ApiRequest {
             text.push('=');
             text.push_str(&escape(value));
         }
-        text.parse().map_err(|e| ClientError::Malformed { reason: format!("no valid URI for {}: {e}", self.path) })
+        text.parse().map_err(|e| ClientError::Malformed {
+            reason: format!("no valid URI for {}: {e}", self.path),
+        })
     }
 }
 
@@ -141,8 +148,15 @@ impl Transport {
         *request.uri_mut() = ask.uri()?;
         let headers = request.headers_mut();
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
-        headers.insert(header::USER_AGENT, HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"))));
-        if let Some(kind) = ask.content_type.as_deref().and_then(|k| HeaderValue::from_str(k).ok()) {
+        headers.insert(
+            header::USER_AGENT,
+            HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"))),
+        );
+        if let Some(kind) = ask
+            .content_type
+            .as_deref()
+            .and_then(|k| HeaderValue::from_str(k).ok())
+        {
             headers.insert(header::CONTENT_TYPE, kind);
         }
         if let Some(authorization) = self.authorization.clone() {
@@ -151,31 +165,46 @@ impl Transport {
         *request.body_mut() = ask.body;
         let response = with_limit(limit, "an answer", self.send_raw(request)).await??;
         tracing::debug!(route = ask.path, status = response.0.as_u16(), "answered");
-        let mut reply = Reply { body: response.1, limit, length: response.2 };
+        let mut reply = Reply {
+            body: response.1,
+            limit,
+            length: response.2,
+        };
         if response.0.is_success() {
             return Ok(reply);
         }
         let text = reply.collect(ERROR_LIMIT_BYTES).await?;
         Err(match serde_json::from_slice::<ErrorBody>(&text) {
-            Ok(ErrorBody { kind, mut message, .. }) => {
+            Ok(ErrorBody {
+                kind, mut message, ..
+            }) => {
                 // The daemon does not know this client's route or method.
                 if message.starts_with("404 - ") || message.starts_with("405 - ") {
-                    message +=
-                        "; the daemon may be of an earlier build than this command: start it again with this one";
+                    message += "; the daemon may be of an earlier build than this command: start it again with this one";
                 }
-                ClientError::Refused { kind: kind.unwrap_or(Kind::Bug), message }
+                ClientError::Refused {
+                    kind: kind.unwrap_or(Kind::Bug),
+                    message,
+                }
             }
             Err(_) => {
                 let shown: String = String::from_utf8_lossy(&text).chars().take(300).collect();
-                ClientError::Malformed { reason: format!("{}: {}", response.0, shown.trim()) }
+                ClientError::Malformed {
+                    reason: format!("{}: {}", response.0, shown.trim()),
+                }
             }
         })
     }
 
-    async fn send_raw(&self, mut request: Request<Body>) -> Result<(StatusCode, Body, Option<u64>), ClientError> {
+    async fn send_raw(
+        &self,
+        mut request: Request<Body>,
+    ) -> Result<(StatusCode, Body, Option<u64>), ClientError> {
         let response = match &self.link {
             Link::Local(router) => {
-                request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
+                request
+                    .headers_mut()
+                    .insert(header::HOST, HeaderValue::from_static("localhost"));
                 match router.clone().oneshot(request).await {
                     Ok(response) => response,
                     Err(never) => match never {},
@@ -184,7 +213,10 @@ impl Transport {
             Link::Remote(pool) => pool.send(request).await?,
         };
         let (head, body) = response.into_parts();
-        let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = head
+            .headers
+            .get(CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         Ok((head.status, body, length))
     }
 }
@@ -208,7 +240,10 @@ async fn with_limit<T>(
         None => Ok(work.await),
         Some(limit) => tokio::time::timeout(limit.saturating_add(GRACE), work)
             .await
-            .map_err(|_| ClientError::Timeout { seconds: limit.as_secs_f64(), what }),
+            .map_err(|_| ClientError::Timeout {
+                seconds: limit.as_secs_f64(),
+                what,
+            }),
     }
 }
 
@@ -228,7 +263,9 @@ impl Reply {
     /// The next piece; `None` at the end. Each piece must arrive within the time limit of the request.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
-            let Some(frame) = with_limit(self.limit, "the rest of the answer", self.body.frame()).await? else {
+            let Some(frame) =
+                with_limit(self.limit, "the rest of the answer", self.body.frame()).await?
+            else {
                 return Ok(None);
             };
             let frame = frame.map_err(broken)?;
@@ -236,7 +273,10 @@ impl Reply {
                 && let Some(error) = trailers.get(STREAM_ERROR)
             {
                 let message = String::from_utf8_lossy(error.as_bytes()).into_owned();
-                return Err(ClientError::Refused { kind: Kind::Bug, message });
+                return Err(ClientError::Refused {
+                    kind: Kind::Bug,
+                    message,
+                });
             }
             match frame.into_data() {
                 Ok(data) if data.is_empty() => {}
@@ -251,7 +291,9 @@ impl Reply {
         let mut out = Vec::new();
         while let Some(piece) = self.next().await? {
             if out.len() + piece.len() > limit {
-                return Err(ClientError::Malformed { reason: format!("an answer of over {limit} bytes") });
+                return Err(ClientError::Malformed {
+                    reason: format!("an answer of over {limit} bytes"),
+                });
             }
             out.extend_from_slice(&piece);
         }
@@ -266,12 +308,19 @@ impl Reply {
     /// The whole reply as one JSON value.
     pub async fn json<T: serde::de::DeserializeOwned>(self) -> Result<T, ClientError> {
         let bytes = self.bytes().await?;
-        serde_json::from_slice(&bytes).map_err(|e| ClientError::Malformed { reason: e.to_string() })
+        serde_json::from_slice(&bytes).map_err(|e| ClientError::Malformed {
+            reason: e.to_string(),
+        })
     }
 
     /// Reads the reply as one JSON value a line.
     pub fn lines(self) -> Lines {
-        Lines { reply: self, buffer: Vec::new(), parsed: 0, searched: 0 }
+        Lines {
+            reply: self,
+            buffer: Vec::new(),
+            parsed: 0,
+            searched: 0,
+        }
     }
 }
 
@@ -289,7 +338,10 @@ impl Lines {
     /// The next value; `None` at the end.
     pub async fn next<T: serde::de::DeserializeOwned>(&mut self) -> Result<Option<T>, ClientError> {
         loop {
-            if let Some(more) = self.buffer[self.searched..].iter().position(|&b| b == b'\n') {
+            if let Some(more) = self.buffer[self.searched..]
+                .iter()
+                .position(|&b| b == b'\n')
+            {
                 let end = self.searched + more;
                 let line = &self.buffer[self.parsed..end];
                 (self.parsed, self.searched) = (end + 1, end + 1);
@@ -299,7 +351,9 @@ impl Lines {
                 return Self::parse(line).map(Some);
             }
             if self.buffer.len() - self.parsed > REPLY_LIMIT_BYTES {
-                return Err(ClientError::Malformed { reason: "a line of over 64 MiB".into() });
+                return Err(ClientError::Malformed {
+                    reason: "a line of over 64 MiB".into(),
+                });
             }
             self.buffer.drain(..std::mem::take(&mut self.parsed));
             self.searched = self.buffer.len();
@@ -316,7 +370,9 @@ impl Lines {
     }
 
     fn parse<T: serde::de::DeserializeOwned>(line: &[u8]) -> Result<T, ClientError> {
-        serde_json::from_slice(line).map_err(|e| ClientError::Malformed { reason: e.to_string() })
+        serde_json::from_slice(line).map_err(|e| ClientError::Malformed {
+            reason: e.to_string(),
+        })
     }
 }
 
@@ -334,13 +390,23 @@ mod tests {
 
     #[test]
     fn queries_are_escaped() {
-        let ask = ApiRequest::post("/api/v0/cat").arg("/ipfs/Q/ä b").with("offset", 3);
-        assert_eq!(ask.uri().unwrap().to_string(), "/api/v0/cat?arg=%2Fipfs%2FQ%2F%C3%A4%20b&offset=3");
+        let ask = ApiRequest::post("/api/v0/cat")
+            .arg("/ipfs/Q/ä b")
+            .with("offset", 3);
+        assert_eq!(
+            ask.uri().unwrap().to_string(),
+            "/api/v0/cat?arg=%2Fipfs%2FQ%2F%C3%A4%20b&offset=3"
+        );
     }
 
     async fn lines(pieces: Vec<Vec<u8>>) -> Result<Vec<u64>, ClientError> {
         let pieces = futures::stream::iter(pieces.into_iter().map(Ok::<_, std::io::Error>));
-        let mut lines = Reply { body: Body::from_stream(pieces), limit: None, length: None }.lines();
+        let mut lines = Reply {
+            body: Body::from_stream(pieces),
+            limit: None,
+            length: None,
+        }
+        .lines();
         let mut out = Vec::new();
         while let Some(number) = lines.next().await? {
             out.push(number);
@@ -353,17 +419,31 @@ mod tests {
         let text = b"1\n22\n\n  \n333\n4444\n55";
         for size in 1..=text.len() {
             let pieces = text.chunks(size).map(<[u8]>::to_vec).collect();
-            assert_eq!(lines(pieces).await.unwrap(), [1, 22, 333, 4444, 55], "in pieces of {size}");
+            assert_eq!(
+                lines(pieces).await.unwrap(),
+                [1, 22, 333, 4444, 55],
+                "in pieces of {size}"
+            );
         }
         assert!(lines(vec![b"1\nx\n".to_vec()]).await.is_err());
         let endless = vec![vec![b' '; 1 << 20]; 66];
-        assert!(lines(endless).await.unwrap_err().to_string().contains("64 MiB"));
+        assert!(
+            lines(endless)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("64 MiB")
+        );
     }
 
     /// Answers every request with the number of its connection.
     async fn answer(mut stream: TcpStream, number: usize) {
         let mut request = Vec::new();
-        while stream.read_buf(&mut request).await.is_ok_and(|read| read > 0) {
+        while stream
+            .read_buf(&mut request)
+            .await
+            .is_ok_and(|read| read > 0)
+        {
             if request.ends_with(b"\r\n\r\n") {
                 let reply = format!("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n{number}");
                 stream.write_all(reply.as_bytes()).await.unwrap();
@@ -375,17 +455,30 @@ mod tests {
     #[tokio::test]
     async fn connections_are_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let transport = Client::connect(&listener.local_addr().unwrap().to_string()).unwrap().transport;
+        let transport = Client::connect(&listener.local_addr().unwrap().to_string())
+            .unwrap()
+            .transport;
         let tasks = Tasks::new();
         let connections = tasks.clone();
         tasks.spawn("server", async move {
             for number in 1.. {
-                connections.spawn("connection", answer(listener.accept().await.unwrap().0, number));
+                connections.spawn(
+                    "connection",
+                    answer(listener.accept().await.unwrap().0, number),
+                );
             }
         });
         let mut numbers = BTreeSet::new();
         for _ in 0..100 {
-            numbers.insert(transport.send(ApiRequest::get("/")).await.unwrap().json::<usize>().await.unwrap());
+            numbers.insert(
+                transport
+                    .send(ApiRequest::get("/"))
+                    .await
+                    .unwrap()
+                    .json::<usize>()
+                    .await
+                    .unwrap(),
+            );
         }
         assert!(numbers.len() < 10, "{numbers:?}");
         tasks.stop();
@@ -393,13 +486,24 @@ mod tests {
 
     #[tokio::test]
     async fn errors_name_a_port_without_a_listener() {
-        let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
+        let address = TcpListener::bind("127.0.0.1:0")
+            .await
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .to_string();
         let transport = Client::connect(&address).unwrap().transport;
-        let Err(ClientError::Unreachable { address: named, reason }) =
-            transport.send(ApiRequest::get("/")).await.map(drop)
+        let Err(ClientError::Unreachable {
+            address: named,
+            reason,
+        }) = transport.send(ApiRequest::get("/")).await.map(drop)
         else {
             panic!("nothing listens there")
         };
-        assert_eq!((named, reason.contains("refused")), (address, true), "{reason}");
+        assert_eq!(
+            (named, reason.contains("refused")),
+            (address, true),
+            "{reason}"
+        );
     }
 }

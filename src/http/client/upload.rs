@@ -65,13 +65,18 @@ fn source(path: &Path, options: &AddOptions) -> Result<(UploadSource, Vec<u8>), 
 
 /// The sources of `paths`, in order. As in Kubo, a repeated path is skipped: when links are followed, a link and its
 /// target are the same path.
-fn sources(paths: &[PathBuf], options: &AddOptions) -> Result<Vec<(UploadSource, Vec<u8>)>, ClientError> {
+fn sources(
+    paths: &[PathBuf],
+    options: &AddOptions,
+) -> Result<Vec<(UploadSource, Vec<u8>)>, ClientError> {
     let (mut seen, mut out) = (HashSet::new(), Vec::with_capacity(paths.len()));
     for path in paths {
         let found = source(path, options)?;
         let new = match &found.0 {
             UploadSource::Stdin => true,
-            UploadSource::Path(path) => seen.insert(std::path::absolute(path).unwrap_or_else(|_| path.clone())),
+            UploadSource::Path(path) => {
+                seen.insert(std::path::absolute(path).unwrap_or_else(|_| path.clone()))
+            }
         };
         if new {
             out.push(found);
@@ -84,7 +89,10 @@ fn sources(paths: &[PathBuf], options: &AddOptions) -> Result<Vec<(UploadSource,
 pub(super) type NamedRoot = (PathBuf, Vec<u8>);
 
 /// `None` for what only a form can add or refuse: standard input, equal names, and a name that `to-files` cannot take.
-pub(super) fn named_roots(paths: &[PathBuf], options: &AddOptions) -> Result<Option<Vec<NamedRoot>>, ClientError> {
+pub(super) fn named_roots(
+    paths: &[PathBuf],
+    options: &AddOptions,
+) -> Result<Option<Vec<NamedRoot>>, ClientError> {
     let mut names = HashSet::new();
     let named = |(source, name): (UploadSource, Vec<u8>)| match source {
         _ if options.to_files.is_some() && str::from_utf8(&name).is_err() => None,
@@ -96,10 +104,17 @@ pub(super) fn named_roots(paths: &[PathBuf], options: &AddOptions) -> Result<Opt
 
 /// The total bytes of all files below `paths`; `None` when unknown, as for standard input.
 pub(super) fn total(paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
-    sources(paths, options).ok()?.into_iter().try_fold(0u64, |sum, source| match source {
-        (UploadSource::Stdin, _) => None,
-        (UploadSource::Path(path), name) => Some(sum + Walker::new(&path, &name, options.walk.clone()).total().ok()?),
-    })
+    sources(paths, options)
+        .ok()?
+        .into_iter()
+        .try_fold(0u64, |sum, source| match source {
+            (UploadSource::Stdin, _) => None,
+            (UploadSource::Path(path), name) => Some(
+                sum + Walker::new(&path, &name, options.walk.clone())
+                    .total()
+                    .ok()?,
+            ),
+        })
 }
 
 /// Starts reading `paths` into the body of a request; the queue limits how far it reads ahead.
@@ -109,7 +124,10 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
     let (count, counted) = watch::channel(UploadProgress::default());
     let failure = Arc::new(Mutex::new(None));
     let sources = sources(paths, options)?;
-    let name = sources.last().map(|(_, name)| String::from_utf8_lossy(name).into_owned()).unwrap_or_default();
+    let name = sources
+        .last()
+        .map(|(_, name)| String::from_utf8_lossy(name).into_owned())
+        .unwrap_or_default();
     let walk = options.walk.clone();
     let mut writer = FormWriter {
         pieces,
@@ -122,36 +140,61 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
     let slot = failure.clone();
     // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is dropped.
     crate::base::spawn_blocking(move || {
-        let read = sources.into_iter().try_for_each(|(source, name)| match source {
-            UploadSource::Stdin => writer.stdin(&name),
-            UploadSource::Path(path) => writer.tree(Walker::new(&path, &name, walk.clone())),
-        });
+        let read = sources
+            .into_iter()
+            .try_for_each(|(source, name)| match source {
+                UploadSource::Stdin => writer.stdin(&name),
+                UploadSource::Path(path) => writer.tree(Walker::new(&path, &name, walk.clone())),
+            });
         let end = match read.and_then(|()| writer.finish()) {
             Ok(()) | Err(ReadError::Cancelled) => return,
             Err(ReadError::Failed(error)) => error,
         };
         let text = end.to_string();
         *slot.lock().unwrap_or_else(|e| e.into_inner()) = Some(end);
-        let _ = writer.pieces.blocking_send(Err(std::io::Error::other(text)));
+        let _ = writer
+            .pieces
+            .blocking_send(Err(std::io::Error::other(text)));
     });
     let body = Body::from_stream(ReceiverStream::<Piece>::new(queue));
-    Ok(Upload { body, boundary, counted, failure, name })
+    Ok(Upload {
+        body,
+        boundary,
+        counted,
+        failure,
+        name,
+    })
 }
 
 /// A form with one part; returns its boundary and bytes.
 pub(super) fn single(name: &str, data: &[u8]) -> (String, Vec<u8>) {
     let boundary = boundary();
-    let mut form = head(&boundary, name.as_bytes(), &Attributes::default(), "application/octet-stream", true);
+    let mut form = head(
+        &boundary,
+        name.as_bytes(),
+        &Attributes::default(),
+        "application/octet-stream",
+        true,
+    );
     form.extend_from_slice(data);
     form.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
     (boundary, form)
 }
 
 pub(super) fn boundary() -> String {
-    format!("ipfs-kit-{}", data_encoding::HEXLOWER.encode(&random::bytes::<16>()))
+    format!(
+        "ipfs-kit-{}",
+        data_encoding::HEXLOWER.encode(&random::bytes::<16>())
+    )
 }
 
-pub(super) fn head(boundary: &str, name: &[u8], found: &Attributes, kind: &str, first: bool) -> Vec<u8> {
+pub(super) fn head(
+    boundary: &str,
+    name: &[u8],
+    found: &Attributes,
+    kind: &str,
+    first: bool,
+) -> Vec<u8> {
     let lead = if first { "" } else { "\r\n" };
     let mut form = String::from("file");
     let mut separator = '?';
@@ -202,11 +245,19 @@ impl FormWriter {
         if piece.is_empty() {
             return Ok(());
         }
-        self.pieces.blocking_send(Ok(piece.into())).map_err(|_| ReadError::Cancelled)
+        self.pieces
+            .blocking_send(Ok(piece.into()))
+            .map_err(|_| ReadError::Cancelled)
     }
 
     fn head(&mut self, name: &[u8], found: &Attributes, kind: &str) -> Result<(), ReadError> {
-        let head = head(&self.boundary, name, found, kind, std::mem::take(&mut self.first));
+        let head = head(
+            &self.boundary,
+            name,
+            found,
+            kind,
+            std::mem::take(&mut self.first),
+        );
         self.append(&head)
     }
 
@@ -219,7 +270,8 @@ impl FormWriter {
     }
 
     fn finish(&mut self) -> Result<(), ReadError> {
-        self.piece.extend_from_slice(format!("\r\n--{}--\r\n", self.boundary).as_bytes());
+        self.piece
+            .extend_from_slice(format!("\r\n--{}--\r\n", self.boundary).as_bytes());
         self.flush()
     }
 
@@ -227,13 +279,19 @@ impl FormWriter {
         self.head(name, &Attributes::default(), "application/octet-stream")?;
         self.flush()?;
         self.counted.files += 1;
-        self.copy(Path::new("standard input"), std::io::stdin().lock(), u64::MAX)
+        self.copy(
+            Path::new("standard input"),
+            std::io::stdin().lock(),
+            u64::MAX,
+        )
     }
 
     fn tree(&mut self, mut walker: Walker) -> Result<(), ReadError> {
         while let Some(found) = walker.step()? {
             match found {
-                WalkEvent::Dir(name, found) => self.head(&name, &found, "application/x-directory")?,
+                WalkEvent::Dir(name, found) => {
+                    self.head(&name, &found, "application/x-directory")?
+                }
                 WalkEvent::DirEnd(_) => {}
                 WalkEvent::Symlink(name, found, target) => {
                     self.head(&name, &found, "application/symlink")?;
@@ -258,7 +316,11 @@ impl FormWriter {
         let mut done = 0;
         loop {
             // One byte more than the size of a small file: a short read then detects its end.
-            let reserved = if size < SMALL_BYTES { size as usize + 1 } else { PIECE_BYTES };
+            let reserved = if size < SMALL_BYTES {
+                size as usize + 1
+            } else {
+                PIECE_BYTES
+            };
             if self.piece.len() + reserved > PIECE_BYTES {
                 self.flush()?;
             }
@@ -284,7 +346,11 @@ impl FormWriter {
             (self.counted.bytes, done) = (self.counted.bytes + n as u64, done + n as u64);
             // A short read at the expected size is the end; other short reads may come from a pipe.
             if n == 0 || (n < reserved && done == size) {
-                return if size >= SMALL_BYTES { self.flush() } else { Ok(()) };
+                return if size >= SMALL_BYTES {
+                    self.flush()
+                } else {
+                    Ok(())
+                };
             }
             if size >= SMALL_BYTES {
                 self.flush()?;

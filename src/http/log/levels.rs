@@ -52,7 +52,9 @@ pub(crate) fn level_named(name: &str) -> Result<LevelFilter, String> {
         "info" => Ok(LevelFilter::INFO),
         "debug" => Ok(LevelFilter::DEBUG),
         "trace" => Ok(LevelFilter::TRACE),
-        _ => Err(format!("unrecognized level: \"{name:.40}\"; use error, warn, info, debug or trace")),
+        _ => Err(format!(
+            "unrecognized level: \"{name:.40}\"; use error, warn, info, debug or trace"
+        )),
     }
 }
 
@@ -63,7 +65,9 @@ pub(crate) struct Levels(BTreeMap<String, LevelFilter>);
 impl Levels {
     /// One level for everything, with fewer messages of libraries.
     pub fn all(level: LevelFilter) -> Levels {
-        let quiet = QUIET.iter().map(|&(target, most)| (target.to_owned(), most.min(level)));
+        let quiet = QUIET
+            .iter()
+            .map(|&(target, most)| (target.to_owned(), most.min(level)));
         Levels(quiet.chain([(String::new(), level)]).collect())
     }
 
@@ -73,11 +77,20 @@ impl Levels {
             let (target, level) = text.rsplit_once('=').unwrap_or(("", text));
             Some((target.to_owned(), level.parse().ok()?))
         };
-        Levels(filter.to_string().split(',').filter_map(directive).collect())
+        Levels(
+            filter
+                .to_string()
+                .split(',')
+                .filter_map(directive)
+                .collect(),
+        )
     }
 
     pub fn get(&self, target: &str) -> LevelFilter {
-        let longest = self.0.iter().rfind(|(prefix, _)| target.starts_with(prefix.as_str()));
+        let longest = self
+            .0
+            .iter()
+            .rfind(|(prefix, _)| target.starts_with(prefix.as_str()));
         longest.map_or(LevelFilter::OFF, |(_, level)| *level)
     }
 
@@ -104,10 +117,15 @@ mod tests {
     #[test]
     fn peers_cannot_fill_the_log_through_the_multiplexer() {
         for level in [LevelFilter::ERROR, LevelFilter::WARN, LevelFilter::INFO] {
-            let log = tracing_subscriber::fmt().with_env_filter(Levels::all(level).filter()).finish();
+            let log = tracing_subscriber::fmt()
+                .with_env_filter(Levels::all(level).filter())
+                .finish();
             tracing::subscriber::with_default(log, || {
                 assert!(tracing::enabled!(target: "ipfs_kit::net", tracing::Level::ERROR));
-                assert!(!tracing::enabled!(target: "yamux::connection", tracing::Level::ERROR), "{level}");
+                assert!(
+                    !tracing::enabled!(target: "yamux::connection", tracing::Level::ERROR),
+                    "{level}"
+                );
             });
         }
     }
@@ -116,10 +134,14 @@ mod tests {
     fn the_longest_prefix_decides_and_a_change_covers_all_below_it() {
         let mut levels = Levels::of_filter(&EnvFilter::new("warn,ipfs_kit::net::dht=debug,sled"));
         let shown = |levels: &Levels| {
-            ["ipfs_kit::net", "ipfs_kit::net::dht", "sled"].map(|target| levels.get(target).to_string())
+            ["ipfs_kit::net", "ipfs_kit::net::dht", "sled"]
+                .map(|target| levels.get(target).to_string())
         };
         assert_eq!(shown(&levels), ["warn", "debug", "trace"]);
         levels.set("ipfs_kit::net", LevelFilter::INFO);
-        assert_eq!(shown(&Levels::of_filter(&levels.filter())), ["info", "info", "trace"]);
+        assert_eq!(
+            shown(&Levels::of_filter(&levels.filter())),
+            ["info", "info", "trace"]
+        );
     }
 }

@@ -21,11 +21,21 @@ impl LogControl {
     /// The handle, and the layer that it controls.
     pub fn new(levels: Levels) -> (LogControl, impl Layer<Registry>) {
         let ((layer, filter), tail) = (reload::Layer::new(levels.filter()), Tail::new());
-        (LogControl { tail: tail.clone(), levels: Mutex::new(levels), filter }, tail.and_then(layer))
+        (
+            LogControl {
+                tail: tail.clone(),
+                levels: Mutex::new(levels),
+                filter,
+            },
+            tail.and_then(layer),
+        )
     }
 
     pub fn levels(&self) -> Levels {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.levels
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Levels)) {

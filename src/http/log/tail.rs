@@ -34,11 +34,15 @@ pub(crate) struct LogEntry {
 
 impl LogEntry {
     fn new(level: Level, target: &str, msg: String) -> LogEntry {
-        let subsystem =
-            subsystems().filter(|(_, prefix)| target.starts_with(prefix)).max_by_key(|(_, prefix)| prefix.len());
+        let subsystem = subsystems()
+            .filter(|(_, prefix)| target.starts_with(prefix))
+            .max_by_key(|(_, prefix)| prefix.len());
         LogEntry {
             level: level.as_str().to_ascii_lowercase(),
-            ts: format!("{:.3}", jiff::Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()),
+            ts: format!(
+                "{:.3}",
+                jiff::Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()
+            ),
             logger: subsystem.map_or(target, |(name, _)| name).to_owned(),
             msg,
         }
@@ -58,9 +62,11 @@ impl Tail {
         BroadcastStream::new(self.0.subscribe()).filter_map(move |received| {
             ready(match received {
                 Ok((level, entry)) => (level <= wanted).then_some(*entry),
-                Err(Lagged(count)) => {
-                    Some(LogEntry::new(Level::WARN, module_path!(), format!("this reader has missed {count} entries")))
-                }
+                Err(Lagged(count)) => Some(LogEntry::new(
+                    Level::WARN,
+                    module_path!(),
+                    format!("this reader has missed {count} entries"),
+                )),
             })
         })
     }
@@ -78,7 +84,10 @@ impl<S: Subscriber> Layer<S> for Tail {
                 name => write!(text, " {name}={value:?}"),
             };
         });
-        let _ = self.0.send((*about.level(), Box::new(LogEntry::new(*about.level(), about.target(), text))));
+        let _ = self.0.send((
+            *about.level(),
+            Box::new(LogEntry::new(*about.level(), about.target(), text)),
+        ));
     }
 }
 
@@ -93,7 +102,9 @@ mod tests {
         let tail = Tail::new();
         let entries = tail.follow(LevelFilter::INFO);
         let log = tracing_subscriber::registry().with(tail);
-        tracing::subscriber::with_default(log, || (0..QUEUE + 3).for_each(|n| tracing::info!(n, "entry")));
+        tracing::subscriber::with_default(log, || {
+            (0..QUEUE + 3).for_each(|n| tracing::info!(n, "entry"))
+        });
         let first: Vec<String> = entries.take(2).map(|entry| entry.msg).collect().await;
         assert_eq!(first, ["this reader has missed 3 entries", "entry n=3"]);
     }

@@ -80,20 +80,28 @@ impl LsLink {
 
     /// Modification time in seconds since 1970 and nanoseconds; `None` when it was not recorded.
     pub fn mtime(&self) -> Option<(i64, u32)> {
-        if self.mod_time == NO_TIME { None } else { parse_time(&self.mod_time) }
+        if self.mod_time == NO_TIME {
+            None
+        } else {
+            parse_time(&self.mod_time)
+        }
     }
 }
 
 /// A time as Go writes it in JSON: nanoseconds without zeros at the end. Go cannot write years beyond 9999.
 fn go_time(mtime: Option<(i64, u32)>) -> String {
     let at = mtime.and_then(|(seconds, nanos)| Timestamp::new(seconds, nanos as i32).ok());
-    at.filter(|at| *at >= YEAR_0).map_or_else(|| NO_TIME.into(), |at| at.to_string())
+    at.filter(|at| *at >= YEAR_0)
+        .map_or_else(|| NO_TIME.into(), |at| at.to_string())
 }
 
 /// Reads a time of RFC 3339, with any offset: seconds since 1970 and nanoseconds.
 fn parse_time(text: &str) -> Option<(i64, u32)> {
     let nanos = text.parse::<Timestamp>().ok()?.as_nanosecond();
-    Some((nanos.div_euclid(1_000_000_000) as i64, nanos.rem_euclid(1_000_000_000) as u32))
+    Some((
+        nanos.div_euclid(1_000_000_000) as i64,
+        nanos.rem_euclid(1_000_000_000) as u32,
+    ))
 }
 
 #[cfg(test)]
@@ -105,16 +113,34 @@ mod tests {
         for (mtime, text) in [
             (None, NO_TIME),
             (Some((0, 0)), "1970-01-01T00:00:00Z"),
-            (Some((1_709_210_096, 120_000_000)), "2024-02-29T12:34:56.12Z"),
+            (
+                Some((1_709_210_096, 120_000_000)),
+                "2024-02-29T12:34:56.12Z",
+            ),
             (Some((-1, 999_999_999)), "1969-12-31T23:59:59.999999999Z"),
             (Some((i64::MAX / 2, 0)), NO_TIME),
         ] {
             assert_eq!(go_time(mtime), text);
         }
-        assert_eq!(parse_time("2024-02-29T12:34:56.12Z"), Some((1_709_210_096, 120_000_000)));
-        assert_eq!(parse_time("2024-02-29T13:34:56+01:00"), Some((1_709_210_096, 0)));
-        assert_eq!(parse_time("2024-02-29T07:04:56-05:30"), Some((1_709_210_096, 0)));
-        for text in ["", "2024-02-29", "2024-13-29T12:34:56Z", "2024-02-29T12:34:56", "2024-02-29T99999999999:0:0Z"] {
+        assert_eq!(
+            parse_time("2024-02-29T12:34:56.12Z"),
+            Some((1_709_210_096, 120_000_000))
+        );
+        assert_eq!(
+            parse_time("2024-02-29T13:34:56+01:00"),
+            Some((1_709_210_096, 0))
+        );
+        assert_eq!(
+            parse_time("2024-02-29T07:04:56-05:30"),
+            Some((1_709_210_096, 0))
+        );
+        for text in [
+            "",
+            "2024-02-29",
+            "2024-13-29T12:34:56Z",
+            "2024-02-29T12:34:56",
+            "2024-02-29T99999999999:0:0Z",
+        ] {
             assert_eq!(parse_time(text), None, "{text}");
         }
     }

@@ -29,7 +29,8 @@ const MAX_FRAME_BYTES: usize = 8 * MAX_BLOCK_BYTES;
 
 /// Encodes a piece as a frame: its kind, the length of its body as a big-endian u32, and the body.
 pub fn frame(piece: &ExportPiece) -> Bytes {
-    let json = |body: &JsonFrame| Bytes::from(serde_json::to_vec(body).expect("plain data becomes JSON"));
+    let json =
+        |body: &JsonFrame| Bytes::from(serde_json::to_vec(body).expect("plain data becomes JSON"));
     let (kind, body) = match piece {
         ExportPiece::Car(bytes) => (CAR, bytes.clone()),
         ExportPiece::Pins(rows) => (JSON, json(&JsonFrame::Pins(rows.clone()))),
@@ -45,10 +46,14 @@ pub fn frame(piece: &ExportPiece) -> Bytes {
 
 /// Takes the next frame from the buffer; `None` when it is incomplete, an error when it is invalid.
 pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
-    let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
+    let Some(mut head) = buffer.get(..HEAD_BYTES) else {
+        return Ok(None);
+    };
     let (kind, len) = (head.get_u8(), head.get_u32() as usize);
     if len > MAX_FRAME_BYTES {
-        return Err(format!("a frame of {len} bytes is over the limit of {MAX_FRAME_BYTES}"));
+        return Err(format!(
+            "a frame of {len} bytes is over the limit of {MAX_FRAME_BYTES}"
+        ));
     }
     if buffer.len() < HEAD_BYTES + len {
         buffer.reserve(HEAD_BYTES + len - buffer.len());
@@ -58,11 +63,13 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
     let body = buffer.split_to(len).freeze();
     match kind {
         CAR => Ok(Some(ExportPiece::Car(body))),
-        JSON => Ok(Some(match serde_json::from_slice(&body).map_err(|e| e.to_string())? {
-            JsonFrame::Pins(rows) => ExportPiece::Pins(rows),
-            JsonFrame::Again => ExportPiece::Again,
-            JsonFrame::Done(done) => ExportPiece::Done(done),
-        })),
+        JSON => Ok(Some(
+            match serde_json::from_slice(&body).map_err(|e| e.to_string())? {
+                JsonFrame::Pins(rows) => ExportPiece::Pins(rows),
+                JsonFrame::Again => ExportPiece::Again,
+                JsonFrame::Done(done) => ExportPiece::Done(done),
+            },
+        )),
         other => Err(format!("a frame of kind {other}")),
     }
 }
@@ -99,8 +106,16 @@ mod tests {
 
     #[test]
     fn frames_are_decoded_from_any_pieces() {
-        let row = PinRow { cid: "cid".into(), kind: PinKind::Direct, name: Some("näme".into()) };
-        let done = Exported { blocks: 3, left_out: vec!["x".into()], ..Exported::default() };
+        let row = PinRow {
+            cid: "cid".into(),
+            kind: PinKind::Direct,
+            name: Some("näme".into()),
+        };
+        let done = Exported {
+            blocks: 3,
+            left_out: vec!["x".into()],
+            ..Exported::default()
+        };
         let all = [
             ExportPiece::Car(Bytes::from_static(b"bytes")),
             ExportPiece::Pins(vec![row]),

@@ -73,7 +73,13 @@ impl History {
                 let [received, sent] = online.net.bandwidth().bytes(&Traffic::All);
                 let stored = node.repo().blocks().stat().bytes;
                 let tasks = self.lock().tasks;
-                self.push(NodeSample { time_ms: time::unix_ms(), received, sent, stored, tasks });
+                self.push(NodeSample {
+                    time_ms: time::unix_ms(),
+                    received,
+                    sent,
+                    stored,
+                    tasks,
+                });
 
                 tokio::time::sleep(INTERVAL).await;
             }
@@ -92,7 +98,10 @@ impl History {
                 self.count(state);
                 future::ready(())
             };
-            if alongside(roles.changed(), ends.map(|ends| ends.for_each(count))).await.is_err() {
+            if alongside(roles.changed(), ends.map(|ends| ends.for_each(count)))
+                .await
+                .is_err()
+            {
                 return;
             }
         }
@@ -122,8 +131,14 @@ impl History {
     /// The samples after the one of that time; all if there is no such sample.
     fn after(&self, time_ms: Option<u64>) -> Vec<NodeSample> {
         let samples = &self.lock().samples;
-        let known = samples.iter().rposition(|sample| Some(sample.time_ms) == time_ms);
-        samples.iter().skip(known.map_or(0, |index| index + 1)).copied().collect()
+        let known = samples
+            .iter()
+            .rposition(|sample| Some(sample.time_ms) == time_ms);
+        samples
+            .iter()
+            .skip(known.map_or(0, |index| index + 1))
+            .copied()
+            .collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Recorded> {
@@ -143,8 +158,14 @@ mod tests {
     #[test]
     fn samples_are_bounded_and_continue_after_the_clock_is_set_back() {
         let history = History::default();
-        let push = |time_ms| history.push(NodeSample { time_ms, ..NodeSample::default() });
-        let times = |after| Vec::from_iter(history.after(after).iter().map(|sample| sample.time_ms));
+        let push = |time_ms| {
+            history.push(NodeSample {
+                time_ms,
+                ..NodeSample::default()
+            })
+        };
+        let times =
+            |after| Vec::from_iter(history.after(after).iter().map(|sample| sample.time_ms));
 
         (1..=1000).for_each(push);
         assert_eq!(times(None), Vec::from_iter(401..=1000));

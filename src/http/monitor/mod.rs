@@ -41,44 +41,85 @@ const MAX_CONNECTIONS: usize = 256;
 /// This module's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/ready", Scope::Read, "Check that the node can take requests", ready)
-            .note("503 while the daemon starts or stops, and on a member that reaches no leader.")
-            .json::<Ready>()
-            .public(),
-        Route::get("/settled", Scope::Read, "Check that a rollout may go on to the next member", settled)
-            .note("As `/ready`, and 503 on a new master or worker until the cluster has its copies back.")
-            .json::<Settled>()
-            .public(),
-        Route::get("/metrics", Scope::Read, "Read the metrics, as OpenMetrics text", metrics)
-            .bytes("application/openmetrics-text"),
+        Route::get(
+            "/ready",
+            Scope::Read,
+            "Check that the node can take requests",
+            ready,
+        )
+        .note("503 while the daemon starts or stops, and on a member that reaches no leader.")
+        .json::<Ready>()
+        .public(),
+        Route::get(
+            "/settled",
+            Scope::Read,
+            "Check that a rollout may go on to the next member",
+            settled,
+        )
+        .note(
+            "As `/ready`, and 503 on a new master or worker until the cluster has its copies back.",
+        )
+        .json::<Settled>()
+        .public(),
+        Route::get(
+            "/metrics",
+            Scope::Read,
+            "Read the metrics, as OpenMetrics text",
+            metrics,
+        )
+        .bytes("application/openmetrics-text"),
         Route::get(
             "/api/v1/history",
             Scope::Read,
             "Show traffic, storage and tasks of the last ten minutes",
             history::show,
         )
-        .number("after", "`time_ms` of a sample, to get only later ones. Any other time gives all"),
+        .number(
+            "after",
+            "`time_ms` of a sample, to get only later ones. Any other time gives all",
+        ),
     ]
 }
 
 /// Answers probes and scrapes until the node stops, also while the API drains.
 pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
-    let (own, daemon) = (node.clone(), Daemon { serving: serving.clone(), worker: 0 });
-    let handler = web::handler(move |request, _| respond(request.into_parts().0, own.clone(), daemon.clone()));
-    let options = ServerOptions { max_connections: MAX_CONNECTIONS, ..ServerOptions::default() };
+    let (own, daemon) = (
+        node.clone(),
+        Daemon {
+            serving: serving.clone(),
+            worker: 0,
+        },
+    );
+    let handler = web::handler(move |request, _| {
+        respond(request.into_parts().0, own.clone(), daemon.clone())
+    });
+    let options = ServerOptions {
+        max_connections: MAX_CONNECTIONS,
+        ..ServerOptions::default()
+    };
     Server::new(listener, options).spawn(handler, node.tasks());
 }
 
 async fn respond(request: Parts, node: Node, daemon: Daemon) -> Response {
     match request.uri.path() {
-        "/health" | "/ready" | "/settled" | "/metrics" if ![Method::GET, Method::HEAD].contains(&request.method) => {
-            (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")]).into_response()
+        "/health" | "/ready" | "/settled" | "/metrics"
+            if ![Method::GET, Method::HEAD].contains(&request.method) =>
+        {
+            (
+                StatusCode::METHOD_NOT_ALLOWED,
+                [(header::ALLOW, "GET, HEAD")],
+            )
+                .into_response()
         }
         "/health" => Json(json!({"status": "ok"})).into_response(),
         "/ready" => ready(State(node), Ok(daemon)).await,
         "/settled" => settled(State(node), Ok(daemon)).await,
         "/metrics" => metrics(State(node), Ok(daemon)).await.into_response(),
-        _ => (StatusCode::NOT_FOUND, "this port serves /health, /ready, /settled and /metrics\n").into_response(),
+        _ => (
+            StatusCode::NOT_FOUND,
+            "this port serves /health, /ready, /settled and /metrics\n",
+        )
+            .into_response(),
     }
 }
 
@@ -112,10 +153,17 @@ async fn settled(State(node): State<Node>, daemon: Result<Daemon, HttpError>) ->
 }
 
 fn unavailable(message: String) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, HttpError::new(Kind::Offline, message)).into_response()
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        HttpError::new(Kind::Offline, message),
+    )
+        .into_response()
 }
 
-async fn metrics(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Result<Response, HttpError> {
+async fn metrics(
+    State(node): State<Node>,
+    daemon: Result<Daemon, HttpError>,
+) -> Result<Response, HttpError> {
     let daemon = daemon.as_ref().ok();
     let is_ready = verdict(&node, daemon).await.is_ok();
     let text = samples::text(&node, daemon.map(|daemon| &*daemon.serving), is_ready);

@@ -12,10 +12,17 @@ use prometheus_client::{
     registry::Registry,
 };
 
-const SECONDS: [f64; 11] = [0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0, 120.0];
+const SECONDS: [f64; 11] = [
+    0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0, 120.0,
+];
 /// The operations whose requests are content, and those whose responses are.
-const UPLOADS: [&str; 5] =
-    ["/api/v0/add", "/api/v0/block/put", "/api/v0/dag/put", "/api/v0/dag/import", "/api/v0/files/write"];
+const UPLOADS: [&str; 5] = [
+    "/api/v0/add",
+    "/api/v0/block/put",
+    "/api/v0/dag/put",
+    "/api/v0/dag/import",
+    "/api/v0/files/write",
+];
 const DOWNLOADS: [&str; 7] = [
     OperationMetrics::GATEWAY,
     "/api/v0/cat",
@@ -47,7 +54,9 @@ impl Default for OperationMetrics {
             answered: Family::default(),
             errors: Counter::default(),
             durations: Histograms::new_with_constructor(|| Histogram::new(SECONDS)),
-            sizes: Histograms::new_with_constructor(|| Histogram::new(exponential_buckets(1024.0, 4.0, 13))),
+            sizes: Histograms::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(1024.0, 4.0, 13))
+            }),
         }
     }
 }
@@ -57,15 +66,35 @@ impl OperationMetrics {
     pub const GATEWAY: &'static str = "gateway";
 
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("operations", "Requests to the API and the gateway", self.answered.clone());
-        registry.register("errors", "Requests that failed through no fault of their caller", self.errors.clone());
-        registry.register("operation_duration_seconds", "Time until a response began", self.durations.clone());
-        registry.register("content_size_bytes", "Bytes of each upload and download", self.sizes.clone());
+        registry.register(
+            "operations",
+            "Requests to the API and the gateway",
+            self.answered.clone(),
+        );
+        registry.register(
+            "errors",
+            "Requests that failed through no fault of their caller",
+            self.errors.clone(),
+        );
+        registry.register(
+            "operation_duration_seconds",
+            "Time until a response began",
+            self.durations.clone(),
+        );
+        registry.register(
+            "content_size_bytes",
+            "Bytes of each upload and download",
+            self.sizes.clone(),
+        );
     }
 
     pub fn record(&self, operation: &'static str, status: u16, is_error: bool, took: Duration) {
-        self.answered.get_or_create(&Answered { operation, status }).inc();
-        self.durations.get_or_create(&[("operation", operation)]).observe(took.as_secs_f64());
+        self.answered
+            .get_or_create(&Answered { operation, status })
+            .inc();
+        self.durations
+            .get_or_create(&[("operation", operation)])
+            .observe(took.as_secs_f64());
         if is_error {
             self.errors.inc();
         }
@@ -83,7 +112,13 @@ impl OperationMetrics {
 
     fn body(&self, measured: &[&'static str], operation: &str) -> Option<BodySize> {
         let operation = *measured.iter().find(|known| **known == operation)?;
-        Some(BodySize { bytes: 0, sizes: self.sizes.get_or_create(&[("operation", operation)]).clone() })
+        Some(BodySize {
+            bytes: 0,
+            sizes: self
+                .sizes
+                .get_or_create(&[("operation", operation)])
+                .clone(),
+        })
     }
 }
 

@@ -61,7 +61,9 @@ impl Readiness {
 
 /// A node outside any cluster needs no leader.
 pub(super) async fn check_cluster(node: &Node) -> Verdict {
-    let Ok(online) = node.online() else { return Ok(()) };
+    let Ok(online) = node.online() else {
+        return Ok(());
+    };
     match online.cluster.check_leader().await {
         Ok(()) | Err(ClusterError::NotMember) => Ok(()),
         Err(ClusterError::Absent { .. }) => Err("this node is not a member of its cluster now"),

@@ -32,7 +32,13 @@ pub(super) struct SettlingProbe {
 
 impl SettlingProbe {
     pub async fn check(&self, node: &Node) -> Result<(), &'static str> {
-        let Some(online) = node.online().ok().filter(|online| online.cluster.is_new_member()) else { return Ok(()) };
+        let Some(online) = node
+            .online()
+            .ok()
+            .filter(|online| online.cluster.is_new_member())
+        else {
+            return Ok(());
+        };
         let mut reasons = self.reason.subscribe();
 
         if let Ok(mut last) = self.last.clone().try_lock_owned() {
@@ -50,7 +56,9 @@ impl SettlingProbe {
         if !online.cluster.is_new_member() {
             return Ok(());
         }
-        Err(reasons.borrow().unwrap_or("the leader is counting the copies"))
+        Err(reasons
+            .borrow()
+            .unwrap_or("the leader is counting the copies"))
     }
 }
 

@@ -14,27 +14,63 @@ const DESCRIPTION: &str = "`/api/v0` is Kubo's RPC API. `/api/v2` has the routes
 
 /// The options of every route under `/api/v0`.
 const KUBO_PARAMS: &[Param] = &[
-    Param::new("timeout", ParamType::Duration, "Time limit of the whole request"),
-    Param::new("block-timeout", ParamType::Duration, "Time limit for each missing block; not in Kubo"),
+    Param::new(
+        "timeout",
+        ParamType::Duration,
+        "Time limit of the whole request",
+    ),
+    Param::new(
+        "block-timeout",
+        ParamType::Duration,
+        "Time limit for each missing block; not in Kubo",
+    ),
     Param::new("offline", ParamType::Flag, "Use only blocks in the repo"),
-    Param::new("cid-base", ParamType::Text, "Multibase of the CIDs in the reply"),
+    Param::new(
+        "cid-base",
+        ParamType::Text,
+        "Multibase of the CIDs in the reply",
+    ),
 ];
 
 /// Status, name and description of the errors of every route.
 const ERRORS: &[(&str, &str, &str)] = &[
-    ("400", "Invalid", "The request is wrong; a retry will not help"),
-    ("401", "Unauthorized", "The token is missing, wrong, revoked or expired"),
-    ("403", "Denied", "The token lacks the scope, a foreign web page sent the request, or this node may not do it"),
+    (
+        "400",
+        "Invalid",
+        "The request is wrong; a retry will not help",
+    ),
+    (
+        "401",
+        "Unauthorized",
+        "The token is missing, wrong, revoked or expired",
+    ),
+    (
+        "403",
+        "Denied",
+        "The token lacks the scope, a foreign web page sent the request, or this node may not do it",
+    ),
     ("413", "TooLarge", "The body is over `api.max_body`"),
-    ("429", "Busy", "A limit is reached; retry after `Retry-After` seconds"),
+    (
+        "429",
+        "Busy",
+        "A limit is reached; retry after `Retry-After` seconds",
+    ),
     ("500", "Failed", "Another failure; `Kind` says which"),
-    ("503", "Offline", "The network, a peer or the leader is unreachable, or the daemon is stopping"),
+    (
+        "503",
+        "Offline",
+        "The network, a peer or the leader is unreachable, or the daemon is stopping",
+    ),
 ];
 
 /// The further errors under `/api/v2`.
 const V2_ERRORS: &[(&str, &str, &str)] = &[
     ("404", "NotFound", "The item does not exist"),
-    ("409", "Conflict", "The request conflicts with the state of the node or the cluster"),
+    (
+        "409",
+        "Conflict",
+        "The request conflicts with the state of the node or the cluster",
+    ),
     ("504", "Timeout", "The time limit has passed"),
 ];
 
@@ -50,10 +86,12 @@ pub(super) fn document() -> Value {
             tags.push(tag);
         }
     }
-    let error = json!({"application/json": {"schema": schemas.replies.subschema_for::<ErrorBody>()}});
+    let error =
+        json!({"application/json": {"schema": schemas.replies.subschema_for::<ErrorBody>()}});
     let errors = ERRORS.iter().chain(V2_ERRORS);
-    let errors: Value =
-        errors.map(|&(_, name, about)| (name, json!({"description": about, "content": error}))).collect();
+    let errors: Value = errors
+        .map(|&(_, name, about)| (name, json!({"description": about, "content": error})))
+        .collect();
     json!({
         "openapi": "3.1.0",
         "info": {"title": "ipfs-kit", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
@@ -79,9 +117,14 @@ struct Schemas {
 
 impl Schemas {
     fn new() -> Schemas {
-        let settings = SchemaSettings::draft2020_12().with(|s| s.definitions_path = "/components/schemas".into());
+        let settings = SchemaSettings::draft2020_12()
+            .with(|s| s.definitions_path = "/components/schemas".into());
         Schemas {
-            requests: settings.clone().for_deserialize().with(|s| s.inline_subschemas = true).into_generator(),
+            requests: settings
+                .clone()
+                .for_deserialize()
+                .with(|s| s.inline_subschemas = true)
+                .into_generator(),
             replies: settings.for_serialize().into_generator(),
         }
     }
@@ -89,9 +132,18 @@ impl Schemas {
     fn operation(&mut self, route: &Route, path: &str) -> Value {
         let dialect = Dialect::of(path);
         let is_new = |common: &&Param| route.params.iter().all(|own| own.name != common.name);
-        let common = KUBO_PARAMS.iter().filter(|_| dialect == Dialect::Kubo).filter(is_new);
-        let schemes = route.scopes.iter().flat_map(|scope| [json!({"bearer": [scope]}), json!({"basic": [scope]})]);
-        let name = path.strip_prefix("/api").filter(|rest| rest.starts_with("/v")).unwrap_or(path);
+        let common = KUBO_PARAMS
+            .iter()
+            .filter(|_| dialect == Dialect::Kubo)
+            .filter(is_new);
+        let schemes = route
+            .scopes
+            .iter()
+            .flat_map(|scope| [json!({"bearer": [scope]}), json!({"basic": [scope]})]);
+        let name = path
+            .strip_prefix("/api")
+            .filter(|rest| rest.starts_with("/v"))
+            .unwrap_or(path);
         let mut operation = json!({
             "operationId": route.method.as_str().to_lowercase() + name.replace(['/', '-', '.'], "_").as_str(),
             "tags": [route.group],
@@ -115,7 +167,9 @@ impl Schemas {
     fn request(&mut self, body: RequestBody) -> Value {
         let file = json!({"type": "string", "format": "binary"});
         match body {
-            RequestBody::Json(schema) => json!({"application/json": {"schema": schema(&mut self.requests)}}),
+            RequestBody::Json(schema) => {
+                json!({"application/json": {"schema": schema(&mut self.requests)}})
+            }
             RequestBody::Bytes => json!({"application/octet-stream": {"schema": file}}),
             RequestBody::Files => json!({"multipart/form-data": {"schema": {
                 "type": "object",
@@ -126,15 +180,27 @@ impl Schemas {
     }
 
     fn responses(&mut self, route: &Route, dialect: Dialect) -> Value {
-        let errors = ERRORS.iter().chain(V2_ERRORS.iter().filter(|_| dialect == Dialect::V2));
+        let errors = ERRORS
+            .iter()
+            .chain(V2_ERRORS.iter().filter(|_| dialect == Dialect::V2));
         let reference = |name| json!({"$ref": format!("#/components/responses/{name}")});
-        let mut responses: Value = errors.map(|&(status, name, _)| (status, reference(name))).collect();
+        let mut responses: Value = errors
+            .map(|&(status, name, _)| (status, reference(name)))
+            .collect();
         let (mut content, mut descriptions) = (Map::new(), Vec::new());
         for reply in &route.replies {
             let (media_type, schema, about) = match *reply {
                 ReplyBody::Json(schema) => ("application/json", Some(schema), "JSON"),
-                ReplyBody::Lines(schema) => (dialect.lines_type(), Some(schema), "JSON lines, each of this schema"),
-                ReplyBody::Events(schema) => ("text/event-stream", Some(schema), "Events with data of this schema"),
+                ReplyBody::Lines(schema) => (
+                    dialect.lines_type(),
+                    Some(schema),
+                    "JSON lines, each of this schema",
+                ),
+                ReplyBody::Events(schema) => (
+                    "text/event-stream",
+                    Some(schema),
+                    "Events with data of this schema",
+                ),
                 ReplyBody::Bytes(media_type) => (media_type, None, "Bytes"),
                 ReplyBody::WebSocket => {
                     responses["101"] = json!({"description": "The connection becomes a WebSocket"});
@@ -147,8 +213,7 @@ impl Schemas {
                 add_alternative(&mut media["schema"], schema(&mut self.replies).into());
             }
             if route.is_liveness {
-                let alive =
-                    json!({"type": "object", "properties": {"status": {"const": "ok"}}, "required": ["status"]});
+                let alive = json!({"type": "object", "properties": {"status": {"const": "ok"}}, "required": ["status"]});
                 add_alternative(&mut media["schema"], alive);
             }
         }
@@ -156,7 +221,8 @@ impl Schemas {
         if route.replies.is_empty() {
             responses["200"] = json!({"description": "Done; the body is empty"});
         } else if !content.is_empty() {
-            responses["200"] = json!({"description": descriptions.join(", or "), "content": content});
+            responses["200"] =
+                json!({"description": descriptions.join(", or "), "content": content});
         }
         responses
     }
@@ -194,7 +260,11 @@ mod tests {
     fn references_resolve_and_operation_ids_are_unique() {
         let document = document();
         let text = document.to_string();
-        let values = |key: &'static str| text.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());
+        let values = |key: &'static str| {
+            text.split(key)
+                .skip(1)
+                .map(|rest| rest.split('"').next().unwrap())
+        };
         assert!(values("\"$ref\":\"#").count() > table().len());
         for pointer in values("\"$ref\":\"#") {
             assert!(document.pointer(pointer).is_some(), "{pointer}");
@@ -207,7 +277,10 @@ mod tests {
     fn schemas_follow_the_handlers_types() {
         let document = document();
         let ban = &document["paths"]["/api/v2/peers/ban"]["post"];
-        assert_eq!(ban["requestBody"]["content"]["application/json"]["schema"]["required"], json!(["peer"]));
+        assert_eq!(
+            ban["requestBody"]["content"]["application/json"]["schema"]["required"],
+            json!(["peer"])
+        );
         let reply = &ban["responses"]["200"]["content"]["application/json"]["schema"];
         assert_eq!(reply["$ref"], "#/components/schemas/BanReply");
     }

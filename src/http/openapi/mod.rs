@@ -23,10 +23,17 @@ const STYLE: &str = include_str!("docs.css");
 /// This module's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/openapi.json", Scope::Read, "Describe this API in OpenAPI 3.1", openapi)
+        Route::get(
+            "/openapi.json",
+            Scope::Read,
+            "Describe this API in OpenAPI 3.1",
+            openapi,
+        )
+        .any_scope()
+        .json::<Value>(),
+        Route::get("/docs", Scope::Read, "Browse and try the routes", docs)
             .any_scope()
-            .json::<Value>(),
-        Route::get("/docs", Scope::Read, "Browse and try the routes", docs).any_scope().bytes("text/html"),
+            .bytes("text/html"),
     ]
 }
 
@@ -42,6 +49,12 @@ async fn docs() -> Response {
         "default-src 'none'; script-src 'sha256-{script}'; style-src 'sha256-{style}'; connect-src 'self'; \
          img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     );
-    let page = PAGE.replace("/* docs.css */", STYLE).replace("/* docs.js */", SCRIPT);
-    ([(header::CONTENT_SECURITY_POLICY, policy)], axum::response::Html(page)).into_response()
+    let page = PAGE
+        .replace("/* docs.css */", STYLE)
+        .replace("/* docs.js */", SCRIPT);
+    (
+        [(header::CONTENT_SECURITY_POLICY, policy)],
+        axum::response::Html(page),
+    )
+        .into_response()
 }

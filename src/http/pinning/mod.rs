@@ -27,86 +27,157 @@ const NO_TOKEN: &str = "pins belong to a token; create one on the node with 'ipf
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get(ALL, Scope::Pinning, "List the token's pin requests, the newest first", list)
-            .text("cid", "Up to 10 CIDs, separated by commas")
-            .text("name", "The name")
-            .choice("match", query::MATCHES, "How the name is compared; `exact` by default")
-            .text("status", "`queued`, `pinning`, `pinned` (the default) or `failed`, separated by commas")
-            .text("before", "Only those created before this time; pass the last `created` for the next page")
-            .text("after", "Only those created after this time")
-            .number("limit", "1 to 1,000; 10 by default")
-            .text("meta", "A JSON object of labels that must all match")
-            .unaudited(),
-        Route::post(ALL, Scope::Pinning, "Request a pin", add).json::<PinStatus>().note("409 if the quota is used up."),
+        Route::get(
+            ALL,
+            Scope::Pinning,
+            "List the token's pin requests, the newest first",
+            list,
+        )
+        .text("cid", "Up to 10 CIDs, separated by commas")
+        .text("name", "The name")
+        .choice(
+            "match",
+            query::MATCHES,
+            "How the name is compared; `exact` by default",
+        )
+        .text(
+            "status",
+            "`queued`, `pinning`, `pinned` (the default) or `failed`, separated by commas",
+        )
+        .text(
+            "before",
+            "Only those created before this time; pass the last `created` for the next page",
+        )
+        .text("after", "Only those created after this time")
+        .number("limit", "1 to 1,000; 10 by default")
+        .text("meta", "A JSON object of labels that must all match")
+        .unaudited(),
+        Route::post(ALL, Scope::Pinning, "Request a pin", add)
+            .json::<PinStatus>()
+            .note("409 if the quota is used up."),
         Route::get(ONE, Scope::Pinning, "Show a pin request", get).unaudited(),
         Route::post(ONE, Scope::Pinning, "Replace a pin request", add)
             .json::<PinStatus>()
-            .note("The reply has a new `requestid`. The old content stays until the new is pinned."),
+            .note(
+                "The reply has a new `requestid`. The old content stays until the new is pinned.",
+            ),
         Route::delete(ONE, Scope::Pinning, "Remove a pin request", remove),
     ]
 }
 
 /// Also on loopback, where a mistyped key would otherwise pin for nobody.
 async fn account(node: &Node, caller: &Caller) -> Result<Account, HttpError> {
-    let grant = caller.grant().ok_or_else(|| HttpError::new(Kind::Denied, NO_TOKEN))?;
+    let grant = caller
+        .grant()
+        .ok_or_else(|| HttpError::new(Kind::Denied, NO_TOKEN))?;
     if caller.is_of_this_node() {
         node.pinning()?.claim_name(&grant.name).await?;
     }
-    Ok(Account { name: grant.name.clone(), max_pins: grant.max_pins, max_bytes: grant.max_bytes })
+    Ok(Account {
+        name: grant.name.clone(),
+        max_pins: grant.max_pins,
+        max_bytes: grant.max_bytes,
+    })
 }
 
 fn request_id(uri: &Uri) -> Option<&str> {
     uri.path().strip_prefix(ALL)?.strip_prefix('/')
 }
 
-async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Result<Json<PinResults>, HttpError> {
+async fn list(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+) -> Result<Json<PinResults>, HttpError> {
     let account = account(&node, &caller).await?;
-    Ok(Json(node.pinning()?.list(&account, query::read(&params)?).await?))
+    Ok(Json(
+        node.pinning()?
+            .list(&account, query::read(&params)?)
+            .await?,
+    ))
 }
 
-async fn add(State(node): State<Node>, caller: Caller, uri: Uri, pin: rest::Json<Pin>) -> Result<Response, HttpError> {
+async fn add(
+    State(node): State<Node>,
+    caller: Caller,
+    uri: Uri,
+    pin: rest::Json<Pin>,
+) -> Result<Response, HttpError> {
     let account = account(&node, &caller).await?;
-    let status = node.pinning()?.add(&account, pin.0, request_id(&uri).map(str::to_owned)).await?;
+    let status = node
+        .pinning()?
+        .add(&account, pin.0, request_id(&uri).map(str::to_owned))
+        .await?;
     Ok((StatusCode::ACCEPTED, Json(status)).into_response())
 }
 
-async fn get(State(node): State<Node>, caller: Caller, uri: Uri) -> Result<Json<PinStatus>, HttpError> {
+async fn get(
+    State(node): State<Node>,
+    caller: Caller,
+    uri: Uri,
+) -> Result<Json<PinStatus>, HttpError> {
     let account = account(&node, &caller).await?;
-    Ok(Json(node.pinning()?.get(&account, request_id(&uri).unwrap_or_default()).await?))
+    Ok(Json(
+        node.pinning()?
+            .get(&account, request_id(&uri).unwrap_or_default())
+            .await?,
+    ))
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, uri: Uri) -> Result<Response, HttpError> {
     let account = account(&node, &caller).await?;
-    node.pinning()?.remove(&account, request_id(&uri).unwrap_or_default()).await?;
+    node.pinning()?
+        .remove(&account, request_id(&uri).unwrap_or_default())
+        .await?;
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
 /// Gives an error, also one of the access rules, the status and the body that this API specifies.
 pub(super) fn as_specified(response: Response) -> Response {
-    let Some(details) = response.extensions().get::<HttpError>().map(|error| redact(&error.message)) else {
+    let Some(details) = response
+        .extensions()
+        .get::<HttpError>()
+        .map(|error| redact(&error.message))
+    else {
         return response;
     };
     let (mut head, _) = error::as_v2(response).into_parts();
     if details == NO_TOKEN {
         head.status = StatusCode::UNAUTHORIZED;
-        head.headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        head.headers
+            .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
     let reason = match head.status {
         StatusCode::CONFLICT => "INSUFFICIENT_FUNDS".into(),
-        status => status.canonical_reason().unwrap_or_default().to_uppercase().replace(' ', "_"),
+        status => status
+            .canonical_reason()
+            .unwrap_or_default()
+            .to_uppercase()
+            .replace(' ', "_"),
     };
-    (head, Json(Failure { error: FailureReason { reason, details } })).into_response()
+    (
+        head,
+        Json(Failure {
+            error: FailureReason { reason, details },
+        }),
+    )
+        .into_response()
 }
 
 /// Describes in an OpenAPI operation how this API differs from `/api/v2`.
-pub(super) fn document(route: &Route, operation: &mut serde_json::Value, schemas: &mut schemars::SchemaGenerator) {
+pub(super) fn document(
+    route: &Route,
+    operation: &mut serde_json::Value,
+    schemas: &mut schemars::SchemaGenerator,
+) {
     let success = if route.method == "GET" { "200" } else { "202" };
     let failure = json!({"application/json": {"schema": schemas.subschema_for::<Failure>()}});
     let failure = json!({"description": "A failure", "content": failure});
-    operation["responses"] = json!({success: operation["responses"]["200"], "4XX": failure, "5XX": failure});
+    operation["responses"] =
+        json!({success: operation["responses"]["200"], "4XX": failure, "5XX": failure});
     if route.path == ONE {
-        operation["operationId"] = format!("{}_pinning_request", route.method.as_str().to_lowercase()).into();
-        operation["parameters"] =
-            json!([{"name": "requestid", "in": "path", "required": true, "schema": {"type": "string"}}]);
+        operation["operationId"] =
+            format!("{}_pinning_request", route.method.as_str().to_lowercase()).into();
+        operation["parameters"] = json!([{"name": "requestid", "in": "path", "required": true, "schema": {"type": "string"}}]);
     }
 }

@@ -23,10 +23,26 @@ const MAX_TTL_SECONDS: u64 = 100 * 365 * 24 * 3600;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v1/auth/tokens", Scope::Admin, "Create an API token", create)
-            .note("Only this reply has the secret, in `token`."),
-        Route::get("/api/v1/auth/tokens", Scope::Admin, "List the API tokens", list).unaudited(),
-        Route::post("/api/v1/auth/tokens/revoke", Scope::Admin, "Revoke an API token and end its requests", revoke),
+        Route::post(
+            "/api/v1/auth/tokens",
+            Scope::Admin,
+            "Create an API token",
+            create,
+        )
+        .note("Only this reply has the secret, in `token`."),
+        Route::get(
+            "/api/v1/auth/tokens",
+            Scope::Admin,
+            "List the API tokens",
+            list,
+        )
+        .unaudited(),
+        Route::post(
+            "/api/v1/auth/tokens/revoke",
+            Scope::Admin,
+            "Revoke an API token and end its requests",
+            revoke,
+        ),
     ]
 }
 
@@ -109,7 +125,11 @@ impl ApiToken {
             cluster,
             expired: grant.has_expired(),
             name: grant.name,
-            scopes: grant.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+            scopes: grant
+                .scopes
+                .iter()
+                .map(|scope| scope.as_str().to_owned())
+                .collect(),
             created_ms: grant.created_ms,
             expires_ms: grant.expires_ms,
             rate_limit: grant.rate_limit.map(NonZeroU32::get),
@@ -127,11 +147,26 @@ async fn create(
     OfCluster(shared): OfCluster,
     Json(request): Json<CreateApiToken>,
 ) -> Reply<NewApiToken> {
-    let CreateApiToken { name, scopes, ttl_seconds, rate_limit, max_pins, max_bytes, cluster } = request;
+    let CreateApiToken {
+        name,
+        scopes,
+        ttl_seconds,
+        rate_limit,
+        max_pins,
+        max_bytes,
+        cluster,
+    } = request;
     let created_ms = time::unix_ms();
     let expires_ms = ttl_seconds.map(|ttl| created_ms + ttl.get().min(MAX_TTL_SECONDS) * 1000);
-    let grant =
-        Grant { name, scopes: scopes.into_iter().collect(), created_ms, expires_ms, rate_limit, max_pins, max_bytes };
+    let grant = Grant {
+        name,
+        scopes: scopes.into_iter().collect(),
+        created_ms,
+        expires_ms,
+        rate_limit,
+        max_pins,
+        max_bytes,
+    };
     grant.check()?;
 
     // `revoke` and the audit log know a token by its name.
@@ -139,7 +174,10 @@ async fn create(
         Some(shared) if !cluster => shared.list().await,
         _ => tokens.list().await?,
     };
-    if others.iter().any(|other| other.name == grant.name && !other.has_expired()) {
+    if others
+        .iter()
+        .any(|other| other.name == grant.name && !other.has_expired())
+    {
         return Err(TokenError::Exists(grant.name).into());
     }
 
@@ -154,16 +192,33 @@ async fn create(
         (false, _) => tokens.create(grant.clone()).await?,
         (true, Some(shared)) => shared.create(grant.clone()).await?,
         (true, None) => {
-            return Err(HttpError::new(Kind::Offline, "only a master's daemon creates the cluster's tokens"));
+            return Err(HttpError::new(
+                Kind::Offline,
+                "only a master's daemon creates the cluster's tokens",
+            ));
         }
     };
-    Ok(axum::Json(NewApiToken { token, listed: ApiToken::new(grant, cluster) }))
+    Ok(axum::Json(NewApiToken {
+        token,
+        listed: ApiToken::new(grant, cluster),
+    }))
 }
 
 async fn list(own: Tokens, OfCluster(shared): OfCluster) -> Reply<ApiTokens> {
-    let mut tokens: Vec<_> = own.list().await?.into_iter().map(|grant| ApiToken::new(grant, false)).collect();
+    let mut tokens: Vec<_> = own
+        .list()
+        .await?
+        .into_iter()
+        .map(|grant| ApiToken::new(grant, false))
+        .collect();
     if let Some(shared) = shared {
-        tokens.extend(shared.list().await.into_iter().map(|grant| ApiToken::new(grant, true)));
+        tokens.extend(
+            shared
+                .list()
+                .await
+                .into_iter()
+                .map(|grant| ApiToken::new(grant, true)),
+        );
         tokens.sort_by_key(|token| token.created_ms);
     }
     Ok(axum::Json(ApiTokens { tokens }))
@@ -176,28 +231,32 @@ async fn revoke(
     OfCluster(shared): OfCluster,
     Json(request): Json<RevokeApiToken>,
 ) -> Reply<ApiToken> {
-    Ok(axum::Json(match (tokens.revoke(request.name.clone()).await, shared) {
-        (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
-            ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
-        }
-        (own, _) => {
-            let grant = own?;
-            if grant.scopes.contains(&Scope::Pinning) || grant.scopes.contains(&Scope::Admin) {
-                free_pinning_name(node, &caller, grant.name.clone()).await;
+    Ok(axum::Json(
+        match (tokens.revoke(request.name.clone()).await, shared) {
+            (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
+                ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
             }
-            ApiToken::new(grant, false)
-        }
-    }))
+            (own, _) => {
+                let grant = own?;
+                if grant.scopes.contains(&Scope::Pinning) || grant.scopes.contains(&Scope::Admin) {
+                    free_pinning_name(node, &caller, grant.name.clone()).await;
+                }
+                ApiToken::new(grant, false)
+            }
+        },
+    ))
 }
 
 /// In a task of its own, because a token that has revoked itself must get its reply at once.
 async fn free_pinning_name(node: Node, caller: &Caller, name: String) {
     let (done, freed) = oneshot::channel();
-    node.tasks().clone().spawn("name of a revoked token", async move {
-        if let Ok(pinning) = node.pinning() {
-            let _ = done.send(pinning.try_set_claim(&name, false).await);
-        }
-    });
+    node.tasks()
+        .clone()
+        .spawn("name of a revoked token", async move {
+            if let Ok(pinning) = node.pinning() {
+                let _ = done.send(pinning.try_set_claim(&name, false).await);
+            }
+        });
 
     tokio::select! {
         _ = freed => {}

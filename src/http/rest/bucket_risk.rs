@@ -23,9 +23,15 @@ pub(crate) struct BucketRisk {
 }
 
 /// Asks the holders of the complete copies for their buckets, and enters them.
-pub(super) async fn of_copies(cluster: &Cluster, root: Cid, copies: &mut [CopyReply]) -> BucketRisk {
+pub(super) async fn of_copies(
+    cluster: &Cluster,
+    root: Cid,
+    copies: &mut [CopyReply],
+) -> BucketRisk {
     let complete = copies.iter_mut().filter(|copy| copy.state == "pinned");
-    let complete: Vec<(PeerId, _)> = complete.filter_map(|copy| Some((copy.peer.parse().ok()?, copy))).collect();
+    let complete: Vec<(PeerId, _)> = complete
+        .filter_map(|copy| Some((copy.peer.parse().ok()?, copy)))
+        .collect();
     let holders = complete.iter().map(|(peer, _)| *peer).collect();
     let told = cluster.buckets_of_copies(root, holders).await;
 
@@ -37,23 +43,35 @@ pub(super) async fn of_copies(cluster: &Cluster, root: Cid, copies: &mut [CopyRe
     let mut notes = Vec::new();
     for (peer, copy) in complete {
         copy.buckets = told.get(&peer).cloned();
-        shared_buckets.retain(|bucket| copy.buckets.as_ref().is_some_and(|own| own.contains(bucket)));
+        shared_buckets.retain(|bucket| {
+            copy.buckets
+                .as_ref()
+                .is_some_and(|own| own.contains(bucket))
+        });
         if copy.buckets.is_none() {
-            notes.push(format!("{peer} did not say whether its copy depends on a bucket"));
+            notes.push(format!(
+                "{peer} did not say whether its copy depends on a bucket"
+            ));
         }
     }
 
     for bucket in &shared_buckets {
-        notes.push(format!("{subject} on one bucket, {bucket}; losing it can lose the content"));
+        notes.push(format!(
+            "{subject} on one bucket, {bucket}; losing it can lose the content"
+        ));
     }
-    BucketRisk { shared_buckets, notes }
+    BucketRisk {
+        shared_buckets,
+        notes,
+    }
 }
 
 /// A sentence for each bucket to which several members archive.
 pub(super) async fn of_members(cluster: &Cluster) -> Vec<String> {
     let mut notes = Vec::new();
     for (bucket, members) in cluster.shared_buckets().await.unwrap_or_default() {
-        let mut named = Vec::from_iter(members.iter().take(MAX_NAMED).map(PeerId::to_string)).join(", ");
+        let mut named =
+            Vec::from_iter(members.iter().take(MAX_NAMED).map(PeerId::to_string)).join(", ");
         if members.len() > MAX_NAMED {
             named += " and others";
         }

@@ -24,9 +24,16 @@ pub(super) fn rows() -> Vec<Route> {
     let by_get = |mut row: Route| {
         (row.method, row.body) = (Method::GET, None);
         if row.path == VERSION {
-            row = row.liveness().note("A caller without a token gets the same as from `/health`.");
+            row = row
+                .liveness()
+                .note("A caller without a token gets the same as from `/health`.");
         }
         row.note("Not for browsers.")
     };
-    rpc::GROUPS.iter().flat_map(|(_, rows)| rows()).filter(|row| PATHS.contains(&row.path)).map(by_get).collect()
+    rpc::GROUPS
+        .iter()
+        .flat_map(|(_, rows)| rows())
+        .filter(|row| PATHS.contains(&row.path))
+        .map(by_get)
+        .collect()
 }

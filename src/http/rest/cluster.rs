@@ -93,8 +93,24 @@ pub struct ListedToken {
 }
 
 impl From<TokenRecord> for ListedToken {
-    fn from(TokenRecord { id, role, created_ms, expires_ms, by, revoked }: TokenRecord) -> Self {
-        ListedToken { id, role, created_ms, expires_ms, node: by.to_string(), revoked }
+    fn from(
+        TokenRecord {
+            id,
+            role,
+            created_ms,
+            expires_ms,
+            by,
+            revoked,
+        }: TokenRecord,
+    ) -> Self {
+        ListedToken {
+            id,
+            role,
+            created_ms,
+            expires_ms,
+            node: by.to_string(),
+            revoked,
+        }
     }
 }
 
@@ -121,8 +137,20 @@ pub struct AlertReply {
 }
 
 impl From<Alert> for AlertReply {
-    fn from(Alert { name, peer, message, since_ms }: Alert) -> Self {
-        AlertReply { name, peer: peer.map(|peer| peer.to_string()), message, since_ms }
+    fn from(
+        Alert {
+            name,
+            peer,
+            message,
+            since_ms,
+        }: Alert,
+    ) -> Self {
+        AlertReply {
+            name,
+            peer: peer.map(|peer| peer.to_string()),
+            message,
+            since_ms,
+        }
     }
 }
 
@@ -167,7 +195,15 @@ pub struct MemberResourcesReply {
 }
 
 impl From<MemberResources> for MemberResourcesReply {
-    fn from(MemberResources { peer, role, resources, disk_trend, .. }: MemberResources) -> Self {
+    fn from(
+        MemberResources {
+            peer,
+            role,
+            resources,
+            disk_trend,
+            ..
+        }: MemberResources,
+    ) -> Self {
         MemberResourcesReply {
             peer: peer.to_string(),
             name: None,
@@ -258,12 +294,17 @@ pub(super) fn timing_of(request: &InitRequest) -> Result<Timing, HttpError> {
     match request.timing.as_deref() {
         None | Some("lan") => Ok(Timing::LAN),
         Some("wan") => Ok(Timing::WAN),
-        Some(other) => Err(HttpError::invalid(format!("timing '{other}' is not known; use lan or wan"))),
+        Some(other) => Err(HttpError::invalid(format!(
+            "timing '{other}' is not known; use lan or wan"
+        ))),
     }
 }
 
 /// Creates a cluster with this node as its first master.
-pub async fn init(State(node): State<Node>, Json(request): Json<InitRequest>) -> Reply<StatusReply> {
+pub async fn init(
+    State(node): State<Node>,
+    Json(request): Json<InitRequest>,
+) -> Reply<StatusReply> {
     let timing = timing_of(&request)?;
     node.online()?.cluster.check_may_init()?;
     let status = node.online()?.cluster.init_with(timing).await?;
@@ -281,24 +322,44 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
         let alerts = cluster.alerts_at_once().await.into_iter();
         found.extend(alerts.filter(|alert| affects_health(alert, &status.members)));
     }
-    let warnings: Vec<String> = found.into_iter().map(|alert| alert.message).chain(cluster.warnings()?).collect();
+    let warnings: Vec<String> = found
+        .into_iter()
+        .map(|alert| alert.message)
+        .chain(cluster.warnings()?)
+        .collect();
     let status = status_reply(status);
     let healthy = warnings.is_empty();
-    Ok(axum::Json(ClusterReply { status, feature_level, warnings, healthy }))
+    Ok(axum::Json(ClusterReply {
+        status,
+        feature_level,
+        warnings,
+        healthy,
+    }))
 }
 
 /// The masters and workers of the cluster.
 pub async fn peers(State(node): State<Node>) -> Reply<Vec<MemberReply>> {
-    Ok(axum::Json(status_reply(node.online()?.cluster.status().await?).members))
+    Ok(axum::Json(
+        status_reply(node.online()?.cluster.status().await?).members,
+    ))
 }
 
 /// Makes a token for joining the cluster.
-pub async fn token(State(node): State<Node>, Json(request): Json<TokenRequest>) -> Reply<TokenReply> {
+pub async fn token(
+    State(node): State<Node>,
+    Json(request): Json<TokenRequest>,
+) -> Reply<TokenReply> {
     let ttl = request.ttl_seconds.map_or(TOKEN_TTL, Duration::from_secs);
     if ttl.is_zero() {
-        return Err(HttpError::invalid("the lifetime of a token must be at least one second; set it with --ttl"));
+        return Err(HttpError::invalid(
+            "the lifetime of a token must be at least one second; set it with --ttl",
+        ));
     }
-    let token: Token = node.online()?.cluster.token_create(request.role, ttl).await?;
+    let token: Token = node
+        .online()?
+        .cluster
+        .token_create(request.role, ttl)
+        .await?;
     Ok(axum::Json(TokenReply {
         token: token.to_string(),
         role: token.role,
@@ -310,12 +371,23 @@ pub async fn token(State(node): State<Node>, Json(request): Json<TokenRequest>) 
 /// The join tokens that have not expired.
 pub async fn tokens(State(node): State<Node>) -> Reply<TokensReply> {
     let tokens = node.online()?.cluster.tokens().await?;
-    Ok(axum::Json(TokensReply { tokens: tokens.into_iter().map(ListedToken::from).collect() }))
+    Ok(axum::Json(TokensReply {
+        tokens: tokens.into_iter().map(ListedToken::from).collect(),
+    }))
 }
 
 /// Revokes a join token.
-pub async fn revoke_token(State(node): State<Node>, Json(request): Json<RevokeRequest>) -> Reply<ListedToken> {
-    Ok(axum::Json(node.online()?.cluster.token_revoke(&request.token).await?.into()))
+pub async fn revoke_token(
+    State(node): State<Node>,
+    Json(request): Json<RevokeRequest>,
+) -> Reply<ListedToken> {
+    Ok(axum::Json(
+        node.online()?
+            .cluster
+            .token_revoke(&request.token)
+            .await?
+            .into(),
+    ))
 }
 
 /// The free resources of the members' machines.
@@ -323,31 +395,50 @@ pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
     let members = node.online()?.cluster.resources().await?;
     let mut facts = node.online()?.cluster.member_facts().await;
     let described = |member: MemberResources| match facts.remove(&member.peer) {
-        Some(facts) => MemberResourcesReply { name: Some(facts.name), labels: facts.labels, ..member.into() },
+        Some(facts) => MemberResourcesReply {
+            name: Some(facts.name),
+            labels: facts.labels,
+            ..member.into()
+        },
         None => member.into(),
     };
-    Ok(axum::Json(ClusterResources { members: members.into_iter().map(described).collect() }))
+    Ok(axum::Json(ClusterResources {
+        members: members.into_iter().map(described).collect(),
+    }))
 }
 
 /// The open alerts of the cluster.
 pub async fn alerts(State(node): State<Node>) -> Reply<AlertsReply> {
     let alerts = match node.online()?.cluster.alerts().await {
-        Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) => {
-            problems(false, &[]).into_iter().map(|alert| Alert { since_ms: time::unix_ms(), ..alert }).collect()
-        }
+        Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) => problems(false, &[])
+            .into_iter()
+            .map(|alert| Alert {
+                since_ms: time::unix_ms(),
+                ..alert
+            })
+            .collect(),
         alerts => alerts?,
     };
-    Ok(axum::Json(AlertsReply { alerts: alerts.into_iter().map(AlertReply::from).collect() }))
+    Ok(axum::Json(AlertsReply {
+        alerts: alerts.into_iter().map(AlertReply::from).collect(),
+    }))
 }
 
 /// The alerts as they open and close, for as long as the request lasts.
-pub async fn alert_events(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+pub async fn alert_events(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Response<Body>, HttpError> {
     let line = |event| match event {
         AlertEvent::Opened(alert) => json!({"opened": AlertReply::from(alert)}),
         AlertEvent::Closed(alert) => json!({"closed": AlertReply::from(alert)}),
         AlertEvent::Checked(open) => json!({"checked": {"open": open}}),
     };
-    reply::lines(params.trailers, node.online()?.cluster.alert_events()?.map(line).map(Ok)).await
+    reply::lines(
+        params.trailers,
+        node.online()?.cluster.alert_events()?.map(line).map(Ok),
+    )
+    .await
 }
 
 fn status_reply(status: ClusterStatus) -> StatusReply {

@@ -136,29 +136,85 @@ pub struct ChangedSetting {
 
 impl From<ClusterSetting> for SettingReply {
     fn from(setting: ClusterSetting) -> Self {
-        let ClusterSetting { name, value, revision, guarded, about } = setting;
-        SettingReply { key: name.into(), value, revision, guarded, about: about.into() }
+        let ClusterSetting {
+            name,
+            value,
+            revision,
+            guarded,
+            about,
+        } = setting;
+        SettingReply {
+            key: name.into(),
+            value,
+            revision,
+            guarded,
+            about: about.into(),
+        }
     }
 }
 
 impl From<(Proposal, VoteResult)> for ProposalReply {
-    fn from((Proposal { id, key, value, votes, .. }, verdict): (Proposal, VoteResult)) -> Self {
-        let of = |yes| votes.iter().filter(|(_, vote)| **vote == yes).map(|(node, _)| node.to_string()).collect();
+    fn from(
+        (
+            Proposal {
+                id,
+                key,
+                value,
+                votes,
+                ..
+            },
+            verdict,
+        ): (Proposal, VoteResult),
+    ) -> Self {
+        let of = |yes| {
+            votes
+                .iter()
+                .filter(|(_, vote)| **vote == yes)
+                .map(|(node, _)| node.to_string())
+                .collect()
+        };
         let state = match verdict {
             VoteResult::Open => "open",
             VoteResult::Accepted => "accepted",
             VoteResult::Rejected => "rejected",
         };
-        ProposalReply { proposal: id, key, value, agree: of(true), disagree: of(false), state: state.into() }
+        ProposalReply {
+            proposal: id,
+            key,
+            value,
+            agree: of(true),
+            disagree: of(false),
+            state: state.into(),
+        }
     }
 }
 
 impl From<Change> for ChangeReply {
-    fn from(Change { revision, time_ms, by, before, after }: Change) -> Self {
+    fn from(
+        Change {
+            revision,
+            time_ms,
+            by,
+            before,
+            after,
+        }: Change,
+    ) -> Self {
         let before: BTreeMap<_, _> = before;
         let old = |key: &str| before.get(key).copied().flatten();
-        let settings = after.into_iter().map(|(key, after)| ChangedSetting { before: old(&key), key, after }).collect();
-        ChangeReply { revision, time_ms, node: by.to_string(), settings }
+        let settings = after
+            .into_iter()
+            .map(|(key, after)| ChangedSetting {
+                before: old(&key),
+                key,
+                after,
+            })
+            .collect();
+        ChangeReply {
+            revision,
+            time_ms,
+            node: by.to_string(),
+            settings,
+        }
     }
 }
 
@@ -166,37 +222,86 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 /// The settings of the cluster.
 pub async fn settings(State(node): State<Node>) -> Reply<SettingsReply> {
-    let ClusterSettings { revision, settings, proposals, .. } = node.online()?.cluster.all_settings().await?;
-    let proposals = proposals.into_iter().map(|proposal| (proposal, VoteResult::Open).into()).collect();
+    let ClusterSettings {
+        revision,
+        settings,
+        proposals,
+        ..
+    } = node.online()?.cluster.all_settings().await?;
+    let proposals = proposals
+        .into_iter()
+        .map(|proposal| (proposal, VoteResult::Open).into())
+        .collect();
     let settings = settings.into_iter().map(SettingReply::from).collect();
-    Ok(axum::Json(SettingsReply { revision, settings, proposals }))
+    Ok(axum::Json(SettingsReply {
+        revision,
+        settings,
+        proposals,
+    }))
 }
 
 /// Changes a setting of the cluster.
-pub async fn set(State(node): State<Node>, Json(request): Json<SettingRequest>) -> Reply<SettingReply> {
-    Ok(axum::Json(node.online()?.cluster.set_setting(&request.key, &request.value).await?.into()))
+pub async fn set(
+    State(node): State<Node>,
+    Json(request): Json<SettingRequest>,
+) -> Reply<SettingReply> {
+    Ok(axum::Json(
+        node.online()?
+            .cluster
+            .set_setting(&request.key, &request.value)
+            .await?
+            .into(),
+    ))
 }
 
 /// The latest changes.
 pub async fn history(State(node): State<Node>) -> Reply<HistoryReply> {
     let changes = node.online()?.cluster.all_settings().await?.changes;
-    Ok(axum::Json(HistoryReply { changes: changes.into_iter().rev().map(ChangeReply::from).collect() }))
+    Ok(axum::Json(HistoryReply {
+        changes: changes.into_iter().rev().map(ChangeReply::from).collect(),
+    }))
 }
 
 /// Restores the values of an earlier revision.
-pub async fn rollback(State(node): State<Node>, Json(request): Json<RollbackRequest>) -> Reply<RollbackReply> {
+pub async fn rollback(
+    State(node): State<Node>,
+    Json(request): Json<RollbackRequest>,
+) -> Reply<RollbackReply> {
     let cluster = &node.online()?.cluster;
     cluster.roll_back_settings(request.revision).await?;
-    let ClusterSettings { revision, settings, .. } = cluster.all_settings().await?;
-    Ok(axum::Json(RollbackReply { revision, settings: settings.into_iter().map(SettingReply::from).collect() }))
+    let ClusterSettings {
+        revision, settings, ..
+    } = cluster.all_settings().await?;
+    Ok(axum::Json(RollbackReply {
+        revision,
+        settings: settings.into_iter().map(SettingReply::from).collect(),
+    }))
 }
 
 /// Proposes a value to the masters.
-pub async fn propose(State(node): State<Node>, Json(request): Json<SettingRequest>) -> Reply<ProposalReply> {
-    Ok(axum::Json(node.online()?.cluster.propose_setting(&request.key, &request.value).await?.into()))
+pub async fn propose(
+    State(node): State<Node>,
+    Json(request): Json<SettingRequest>,
+) -> Reply<ProposalReply> {
+    Ok(axum::Json(
+        node.online()?
+            .cluster
+            .propose_setting(&request.key, &request.value)
+            .await?
+            .into(),
+    ))
 }
 
 /// Votes on a proposal.
-pub async fn vote(State(node): State<Node>, Json(request): Json<VoteRequest>) -> Reply<ProposalReply> {
-    Ok(axum::Json(node.online()?.cluster.vote_on_setting(request.proposal, request.agree).await?.into()))
+pub async fn vote(
+    State(node): State<Node>,
+    Json(request): Json<VoteRequest>,
+) -> Reply<ProposalReply> {
+    Ok(axum::Json(
+        node.online()?
+            .cluster
+            .vote_on_setting(request.proposal, request.agree)
+            .await?
+            .into(),
+    ))
 }

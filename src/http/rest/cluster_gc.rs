@@ -38,12 +38,20 @@ pub(crate) struct UncollectedMember {
 }
 
 pub(super) fn row() -> Route {
-    Route::post("/api/v1/cluster/gc", Scope::Admin, "Collect garbage on all masters and workers", collect)
-        .note("On masters only. The status is 200 also if `failed` lists members.")
+    Route::post(
+        "/api/v1/cluster/gc",
+        Scope::Admin,
+        "Collect garbage on all masters and workers",
+        collect,
+    )
+    .note("On masters only. The status is 200 also if `failed` lists members.")
 }
 
 async fn collect(State(node): State<Node>) -> Result<axum::Json<ClusterGcReply>, HttpError> {
-    let mut reply = ClusterGcReply { members: Vec::new(), failed: Vec::new() };
+    let mut reply = ClusterGcReply {
+        members: Vec::new(),
+        failed: Vec::new(),
+    };
 
     for (peer, result) in node.online()?.cluster.collect_garbage().await? {
         let peer = peer.to_string();
@@ -54,7 +62,10 @@ async fn collect(State(node): State<Node>) -> Result<axum::Json<ClusterGcReply>,
                 freed_bytes: collected.freed_bytes,
                 used_bytes: collected.used_bytes,
             }),
-            Err(error) => reply.failed.push(UncollectedMember { peer, error: error.to_string() }),
+            Err(error) => reply.failed.push(UncollectedMember {
+                peer,
+                error: error.to_string(),
+            }),
         }
     }
     Ok(axum::Json(reply))

@@ -48,7 +48,9 @@ impl PinsRequest {
         match (self.copies, self.min_copies.or(self.max_copies)) {
             (Some(target), _) => Ok(Pool::new(self.min_copies, target, self.max_copies)?),
             (None, None) => Ok(Pool::default()),
-            (None, Some(_)) => Err(HttpError::invalid("'min_copies' and 'max_copies' need 'copies'")),
+            (None, Some(_)) => Err(HttpError::invalid(
+                "'min_copies' and 'max_copies' need 'copies'",
+            )),
         }
     }
 }
@@ -68,7 +70,11 @@ pub struct ClusterPinsReply {
 
 impl ClusterPinsReply {
     pub(super) fn new(cids: Vec<String>, next: Option<String>) -> Self {
-        ClusterPinsReply { cids, next, notes: Vec::new() }
+        ClusterPinsReply {
+            cids,
+            next,
+            notes: Vec::new(),
+        }
     }
 }
 
@@ -150,9 +156,24 @@ impl From<PinStatus> for ReplicasReply {
 }
 
 impl ReplicasReply {
-    pub(super) fn detailed(PinDetails { status, zones, entries, parts, .. }: PinDetails) -> Self {
-        let mut reply = ReplicasReply { entries: entries.into_iter().map(Into::into).collect(), ..status.into() };
-        reply.copies.iter_mut().zip(zones).for_each(|(copy, zone)| copy.zone = zone);
+    pub(super) fn detailed(
+        PinDetails {
+            status,
+            zones,
+            entries,
+            parts,
+            ..
+        }: PinDetails,
+    ) -> Self {
+        let mut reply = ReplicasReply {
+            entries: entries.into_iter().map(Into::into).collect(),
+            ..status.into()
+        };
+        reply
+            .copies
+            .iter_mut()
+            .zip(zones)
+            .for_each(|(copy, zone)| copy.zone = zone);
         reply.parts = parts.as_ref().map(PartsReply::without_paths);
         reply
     }
@@ -200,11 +221,18 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
-    request.cids.iter().map(|text| Ok(cid::parse(text)?)).collect()
+    request
+        .cids
+        .iter()
+        .map(|text| Ok(cid::parse(text)?))
+        .collect()
 }
 
 /// Pins DAGs in the cluster; answers once the pins are in the log.
-pub async fn add(State(node): State<Node>, Json(request): Json<PinsRequest>) -> Reply<ClusterPinsReply> {
+pub async fn add(
+    State(node): State<Node>,
+    Json(request): Json<PinsRequest>,
+) -> Reply<ClusterPinsReply> {
     let cluster = &node.online()?.cluster;
     let pool = request.pool()?;
     let roots = cids(&request)?;
@@ -216,33 +244,50 @@ pub async fn add(State(node): State<Node>, Json(request): Json<PinsRequest>) -> 
         Some(name) => format!("the pin '{name}' of {cid} keeps its {copies} copies; give its --name to lower them"),
         None => format!("the pin of {cid} had {copies} copies and now has fewer; --copies {copies} brings them back"),
     });
-    Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None, notes: notes.collect() }))
+    Ok(axum::Json(ClusterPinsReply {
+        cids: request.cids,
+        next: None,
+        notes: notes.collect(),
+    }))
 }
 
 /// Removes pins from the cluster.
-pub async fn remove(State(node): State<Node>, Json(request): Json<PinsRequest>) -> Reply<ClusterPinsReply> {
+pub async fn remove(
+    State(node): State<Node>,
+    Json(request): Json<PinsRequest>,
+) -> Reply<ClusterPinsReply> {
     node.online()?.cluster.pin_remove(cids(&request)?).await?;
     Ok(axum::Json(ClusterPinsReply::new(request.cids, None)))
 }
 
 pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
-    let unknown = |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
-    params.text("state").map(|name| serde_json::from_value(name.into())).transpose().map_err(unknown)
+    let unknown =
+        |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
+    params
+        .text("state")
+        .map(|name| serde_json::from_value(name.into()))
+        .transpose()
+        .map_err(unknown)
 }
 
 /// A page of the cluster's pins.
 pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinsReply> {
     let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
     let after = params.text("after").map(|text| {
-        let bytes = data_encoding::HEXLOWER.decode(text.as_bytes()).map_err(|_| wrong())?;
+        let bytes = data_encoding::HEXLOWER
+            .decode(text.as_bytes())
+            .map_err(|_| wrong())?;
         bytes.try_into().map(PinId).map_err(|_| wrong())
     });
     let (cluster, after) = (&node.online()?.cluster, after.transpose()?);
     let (cids, next) = match state(&params)? {
         Some(state) => cluster.pins_in(state, after).await?,
-        None => {
-            cluster.pins(after).await.map(|page| (page.pins.into_iter().map(|(_, cid)| cid).collect(), page.next))?
-        }
+        None => cluster.pins(after).await.map(|page| {
+            (
+                page.pins.into_iter().map(|(_, cid)| cid).collect(),
+                page.next,
+            )
+        })?,
     };
     Ok(axum::Json(ClusterPinsReply {
         cids: cids.iter().map(Cid::to_string).collect(),
@@ -254,17 +299,22 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
 /// Where the copies of a pin are.
 pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasReply> {
     let cluster = &node.online()?.cluster;
-    let text = params.text("cid").ok_or_else(|| HttpError::invalid("'cid' is required: the root of a pin"))?;
+    let text = params
+        .text("cid")
+        .ok_or_else(|| HttpError::invalid("'cid' is required: the root of a pin"))?;
     let cid = cid::parse(text)?;
     let details = async || {
         let status = cluster.pin_details(cid).await?;
-        let message = || format!("the cluster does not pin {text}; add it with 'ipfs-kit cluster pin add'");
+        let message =
+            || format!("the cluster does not pin {text}; add it with 'ipfs-kit cluster pin add'");
         let unknown = || HttpError::new(Kind::NotFound, message());
         status.ok_or_else(unknown)
     };
     let look = async || details().await.map(ReplicasReply::detailed);
     let wait_ms = params.text("wait_ms").map(str::parse).transpose();
-    let Some(wait_ms) = wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))? else {
+    let Some(wait_ms) =
+        wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))?
+    else {
         let details = details().await?;
         let has_tiers = details.has_tiers;
         let parts = details.parts.clone();

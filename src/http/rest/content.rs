@@ -31,10 +31,15 @@ pub struct NodeStatReply {
 }
 
 /// The type and size of the block that a path (`arg`) leads to.
-pub async fn stat(State(node): State<Node>, params: Params) -> Result<Json<NodeStatReply>, HttpError> {
+pub async fn stat(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<NodeStatReply>, HttpError> {
     let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
-    let stat = rpc::content(&node, &params)?.node_stat(&params.path()?).await?;
+    let stat = rpc::content(&node, &params)?
+        .node_stat(&params.path()?)
+        .await?;
     Ok(Json(NodeStatReply {
         cid: text.of(&stat.cid),
         kind: stat.kind.as_str().into(),

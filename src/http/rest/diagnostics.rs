@@ -36,7 +36,11 @@ struct Pool {
 
 impl Pool {
     const fn new(name: &'static str, size: usize) -> Pool {
-        Pool { name, size, permits: Semaphore::const_new(size) }
+        Pool {
+            name,
+            size,
+            permits: Semaphore::const_new(size),
+        }
     }
 }
 
@@ -53,9 +57,13 @@ pub(super) struct PoolStatus {
 }
 
 pub(super) fn pools() -> BTreeMap<&'static str, PoolStatus> {
-    let status =
-        |pool: &Pool| PoolStatus { active: pool.size - pool.permits.available_permits(), max_workers: pool.size };
-    [&BACKENDS, &ROUTES, &LISTINGS, &BENCHMARKS].map(|pool| (pool.name, status(pool))).into()
+    let status = |pool: &Pool| PoolStatus {
+        active: pool.size - pool.permits.available_permits(),
+        max_workers: pool.size,
+    };
+    [&BACKENDS, &ROUTES, &LISTINGS, &BENCHMARKS]
+        .map(|pool| (pool.name, status(pool)))
+        .into()
 }
 
 /// The result of checking all backends.
@@ -116,25 +124,61 @@ struct VfsEntry {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/backends/health", Scope::Read, "Check all backends at once", health)
-            .note("As `backend health`."),
-        Route::get("/health/ipfs", Scope::Read, "Count the backends that work", ipfs_health)
-            .note("A caller without this scope, or without a token, gets the same as from `/health`.")
-            .liveness(),
-        Route::post("/api/backends/restart", Scope::Admin, "Restart a backend", restart)
-            .text("name", "A name from the check, or a peer ID")
-            .required(),
-        Route::get("/api/routes/optimize", Scope::Read, "Rank the sources of CIDs", optimize)
-            .text("cids", "Up to 256, separated by commas")
-            .required()
-            .duration("timeout", "Time for the search, 10 s at most"),
-        Route::get("/api/routes/stats", Scope::Read, "Show all observed sources", stats).note("As `route stats`."),
-        Route::get("/api/vfs/list", Scope::Read, "List a directory of the files tree", list)
-            .text("path", "`/` by default"),
-        Route::post("/api/benchmark", Scope::Admin, "Measure this machine", benchmark)
-            .duration("duration", "Replaces that of the body")
-            .number("workers", "Replaces that of the body")
-            .note("The body may be left out. It answers when the run has ended."),
+        Route::get(
+            "/api/backends/health",
+            Scope::Read,
+            "Check all backends at once",
+            health,
+        )
+        .note("As `backend health`."),
+        Route::get(
+            "/health/ipfs",
+            Scope::Read,
+            "Count the backends that work",
+            ipfs_health,
+        )
+        .note("A caller without this scope, or without a token, gets the same as from `/health`.")
+        .liveness(),
+        Route::post(
+            "/api/backends/restart",
+            Scope::Admin,
+            "Restart a backend",
+            restart,
+        )
+        .text("name", "A name from the check, or a peer ID")
+        .required(),
+        Route::get(
+            "/api/routes/optimize",
+            Scope::Read,
+            "Rank the sources of CIDs",
+            optimize,
+        )
+        .text("cids", "Up to 256, separated by commas")
+        .required()
+        .duration("timeout", "Time for the search, 10 s at most"),
+        Route::get(
+            "/api/routes/stats",
+            Scope::Read,
+            "Show all observed sources",
+            stats,
+        )
+        .note("As `route stats`."),
+        Route::get(
+            "/api/vfs/list",
+            Scope::Read,
+            "List a directory of the files tree",
+            list,
+        )
+        .text("path", "`/` by default"),
+        Route::post(
+            "/api/benchmark",
+            Scope::Admin,
+            "Measure this machine",
+            benchmark,
+        )
+        .duration("duration", "Replaces that of the body")
+        .number("workers", "Replaces that of the body")
+        .note("The body may be left out. It answers when the run has ended."),
     ]
 }
 
@@ -145,25 +189,53 @@ async fn health(
     let _permit = BACKENDS.permits.acquire().await;
     let mut backends = node.check_backends().await?;
     if let Ok(Daemon { serving, .. }) = daemon {
-        let (alive, all) = (serving.workers().iter().filter(|worker| worker.alive).count(), serving.worker_count());
-        backends.push(Backend::known("api", alive == all, format!("{alive} of {all} workers accept connections")));
+        let (alive, all) = (
+            serving
+                .workers()
+                .iter()
+                .filter(|worker| worker.alive)
+                .count(),
+            serving.worker_count(),
+        );
+        backends.push(Backend::known(
+            "api",
+            alive == all,
+            format!("{alive} of {all} workers accept connections"),
+        ));
     }
-    Ok(Reply(BackendsReply { healthy: !backends.iter().any(Backend::has_failed), backends }))
+    Ok(Reply(BackendsReply {
+        healthy: !backends.iter().any(Backend::has_failed),
+        backends,
+    }))
 }
 
-async fn ipfs_health(node: State<Node>, daemon: Result<Daemon, HttpError>) -> Result<Reply<IpfsHealth>, HttpError> {
+async fn ipfs_health(
+    node: State<Node>,
+    daemon: Result<Daemon, HttpError>,
+) -> Result<Reply<IpfsHealth>, HttpError> {
     let mut details = health(node, daemon).await?.0.backends;
     details.retain(|backend| backend.status != "idle");
 
-    let failed: Vec<&Backend> = details.iter().filter(|backend| backend.has_failed()).collect();
+    let failed: Vec<&Backend> = details
+        .iter()
+        .filter(|backend| backend.has_failed())
+        .collect();
     let status = match failed.len() {
         0 => "healthy",
         _ if failed.iter().any(|backend| backend.name == "storage") => "unhealthy",
         _ => "degraded",
     };
 
-    let nodes = BackendCounts { total: details.len(), healthy: details.len() - failed.len(), unhealthy: failed.len() };
-    Ok(Reply(IpfsHealth { status, nodes, details }))
+    let nodes = BackendCounts {
+        total: details.len(),
+        healthy: details.len() - failed.len(),
+        unhealthy: failed.len(),
+    };
+    Ok(Reply(IpfsHealth {
+        status,
+        nodes,
+        details,
+    }))
 }
 
 async fn restart(
@@ -171,25 +243,43 @@ async fn restart(
     daemon: Result<Daemon, HttpError>,
     params: Params,
 ) -> Result<Reply<RestartReply>, HttpError> {
-    let name = params.text("name").ok_or_else(|| HttpError::invalid("'name' is required: the backend to restart"))?;
+    let name = params
+        .text("name")
+        .ok_or_else(|| HttpError::invalid("'name' is required: the backend to restart"))?;
     let done = if name == "api" {
         daemon?.serving.restart();
         "new workers accept connections, and the old ones finish their requests".to_owned()
     } else {
         node.restart_backend(name).await?
     };
-    Ok(Reply(RestartReply { name: name.to_owned(), done }))
+    Ok(Reply(RestartReply {
+        name: name.to_owned(),
+        done,
+    }))
 }
 
-async fn optimize(State(node): State<Node>, params: Params) -> Result<Reply<RoutesReply>, HttpError> {
-    let named = params.texts("cids").flat_map(|list| list.split(',')).map(str::trim).filter(|text| !text.is_empty());
+async fn optimize(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Reply<RoutesReply>, HttpError> {
+    let named = params
+        .texts("cids")
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|text| !text.is_empty());
     let cids: Vec<Cid> = named.map(cid::parse).collect::<Result<_, _>>()?;
     if !(1..=MAX_CIDS).contains(&cids.len()) {
-        return Err(HttpError::invalid(format!("'cids' needs 1 to {MAX_CIDS} CIDs, separated by commas")));
+        return Err(HttpError::invalid(format!(
+            "'cids' needs 1 to {MAX_CIDS} CIDs, separated by commas"
+        )));
     }
-    let limit = params.timeout()?.map_or(SEARCH_LIMIT, |limit| limit.min(SEARCH_LIMIT));
+    let limit = params
+        .timeout()?
+        .map_or(SEARCH_LIMIT, |limit| limit.min(SEARCH_LIMIT));
     let _permit = ROUTES.permits.acquire().await;
-    let routes = futures::future::try_join_all(cids.into_iter().map(|cid| node.rank_sources(cid, limit))).await?;
+    let routes =
+        futures::future::try_join_all(cids.into_iter().map(|cid| node.rank_sources(cid, limit)))
+            .await?;
     Ok(Reply(RoutesReply { routes }))
 }
 
@@ -200,14 +290,35 @@ async fn stats(State(node): State<Node>) -> Result<Reply<RouteStats>, HttpError>
 async fn list(State(node): State<Node>, params: Params) -> Result<Reply<VfsListing>, HttpError> {
     let path = FilesPath::parse(params.text("path").unwrap_or("/"))?;
     let _permit = LISTINGS.permits.acquire().await;
-    let entry =
-        |FilesEntry { name, cid, kind, size }| VfsEntry { name, cid: cid.to_string(), kind: kind.as_str(), size };
-    let entries: Vec<_> =
-        node.content().files().ls(&path, true).await?.take(MAX_ENTRIES + 1).map_ok(entry).try_collect().await?;
+    let entry = |FilesEntry {
+                     name,
+                     cid,
+                     kind,
+                     size,
+                 }| VfsEntry {
+        name,
+        cid: cid.to_string(),
+        kind: kind.as_str(),
+        size,
+    };
+    let entries: Vec<_> = node
+        .content()
+        .files()
+        .ls(&path, true)
+        .await?
+        .take(MAX_ENTRIES + 1)
+        .map_ok(entry)
+        .try_collect()
+        .await?;
     if entries.len() > MAX_ENTRIES {
-        return Err(HttpError::invalid(format!("{path} has over {MAX_ENTRIES} entries; list it by /api/v0/files/ls")));
+        return Err(HttpError::invalid(format!(
+            "{path} has over {MAX_ENTRIES} entries; list it by /api/v0/files/ls"
+        )));
     }
-    Ok(Reply(VfsListing { path: path.to_string(), entries }))
+    Ok(Reply(VfsListing {
+        path: path.to_string(),
+        entries,
+    }))
 }
 
 async fn benchmark(
@@ -216,10 +327,21 @@ async fn benchmark(
     headers: HeaderMap,
     body: Result<Json<BenchmarkOptions>, HttpError>,
 ) -> Result<Reply<Benchmark>, HttpError> {
-    let mut options = if headers.contains_key("content-type") { body?.0 } else { BenchmarkOptions::default() };
-    options.duration = params.time("duration")?.map_or(options.duration, |duration| duration.as_secs_f64());
+    let mut options = if headers.contains_key("content-type") {
+        body?.0
+    } else {
+        BenchmarkOptions::default()
+    };
+    options.duration = params
+        .time("duration")?
+        .map_or(options.duration, |duration| duration.as_secs_f64());
     options.workers = params.number("workers")?.unwrap_or(options.workers);
-    let busy = |_| HttpError::new(Kind::Busy, "another benchmark runs, which would distort this one; try again later");
+    let busy = |_| {
+        HttpError::new(
+            Kind::Busy,
+            "another benchmark runs, which would distort this one; try again later",
+        )
+    };
     let _permit = BENCHMARKS.permits.try_acquire().map_err(busy)?;
     Ok(Reply(node.benchmark(options).await?))
 }

@@ -37,7 +37,12 @@ pub struct Finding {
 }
 
 pub(super) fn finding(about: &str, found: impl Into<String>, advice: Option<String>) -> Finding {
-    Finding { about: about.into(), ok: advice.is_none(), found: found.into(), advice }
+    Finding {
+        about: about.into(),
+        ok: advice.is_none(),
+        found: found.into(),
+        advice,
+    }
 }
 
 /// Examines the node's connections.
@@ -50,44 +55,108 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
         dht(net.dht().routing_table_size()),
         reached(&reachability, &net.peers().listen_addrs()),
     ];
-    let away = net.discovery().peering().into_iter().filter(|(peer, _)| !net.peers().is_connected(peer));
+    let away = net
+        .discovery()
+        .peering()
+        .into_iter()
+        .filter(|(peer, _)| !net.peers().is_connected(peer));
     findings.extend(away.map(|(peer, addresses)| {
-        let address = addresses.first().map(ToString::to_string).unwrap_or_default();
-        let advice = format!("'ipfs-kit connect {address}/p2p/{peer}' tries at once, and says why it fails.");
-        finding("peering", format!("The peer {peer} is not connected."), Some(advice))
+        let address = addresses
+            .first()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let advice = format!(
+            "'ipfs-kit connect {address}/p2p/{peer}' tries at once, and says why it fails."
+        );
+        finding(
+            "peering",
+            format!("The peer {peer} is not connected."),
+            Some(advice),
+        )
     }));
-    findings.extend(join_all(online.exchange.http().services().into_iter().map(|one| service(online, one))).await);
+    findings.extend(
+        join_all(
+            online
+                .exchange
+                .http()
+                .services()
+                .into_iter()
+                .map(|one| service(online, one)),
+        )
+        .await,
+    );
     findings.extend(node.deny_list().files().iter().map(deny_list));
     findings.extend(online.cluster.stranding().map(|problem| {
-        finding("cluster", "This member reaches no leader of its cluster.", Some(format!("The cause: {problem}.")))
+        finding(
+            "cluster",
+            "This member reaches no leader of its cluster.",
+            Some(format!("The cause: {problem}.")),
+        )
     }));
     findings.extend(super::privacy::findings(&online.cluster));
     findings.extend(super::tier::findings(&node));
-    findings.extend(node.handler_notes().await.into_iter().map(|note| finding("handler", note.found, note.advice)));
-    Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))
+    findings.extend(
+        node.handler_notes()
+            .await
+            .into_iter()
+            .map(|note| finding("handler", note.found, note.advice)),
+    );
+    Ok(Json(DoctorReply {
+        healthy: findings.iter().all(|finding| finding.ok),
+        findings,
+    }))
 }
 
 async fn service(online: &Online, service: Service) -> Finding {
-    let (kind, url, id) = (service.kind.to_string(), service.endpoint.origin(), service.endpoint.id());
+    let (kind, url, id) = (
+        service.kind.to_string(),
+        service.endpoint.origin(),
+        service.endpoint.id(),
+    );
     if let Some(until_ms) = online.routing.score(&id).banned_until_ms {
         let left = time::span(until_ms.saturating_sub(time::unix_ms()));
-        let advice = format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {id}");
-        return finding(&kind, format!("The {kind} {url} is banned for {left}."), Some(advice));
+        let advice =
+            format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {id}");
+        return finding(
+            &kind,
+            format!("The {kind} {url} is banned for {left}."),
+            Some(advice),
+        );
     }
     match online.exchange.http().probe(&service).await {
-        Ok(taken) => finding(&kind, format!("The {kind} {url} answers in {} ms.", taken.as_millis()), None),
+        Ok(taken) => finding(
+            &kind,
+            format!("The {kind} {url} answers in {} ms.", taken.as_millis()),
+            None,
+        ),
         Err(failure) => {
-            let advice =
-                format!("The node works without it. If it is gone, set retrieval.{kind}s to others, or to none.");
-            finding(&kind, format!("The {kind} {url} fails: {failure}."), Some(advice))
+            let advice = format!(
+                "The node works without it. If it is gone, set retrieval.{kind}s to others, or to none."
+            );
+            finding(
+                &kind,
+                format!("The {kind} {url} fails: {failure}."),
+                Some(advice),
+            )
         }
     }
 }
 
 fn deny_list(file: &ListFile) -> Finding {
-    let unread = file.error.as_ref().map(|error| format!("Its last change is not in force: {error}."));
+    let unread = file
+        .error
+        .as_ref()
+        .map(|error| format!("Its last change is not in force: {error}."));
     let advice = unread.or_else(|| Some(format!("Correct {}.", file.faults()?)));
-    finding("denylist", format!("The deny list {} has {} rule(s).", file.path.display(), file.rules()), advice)
+    finding(
+        "denylist",
+        format!(
+            "The deny list {} has {} rule(s).",
+            file.path.display(),
+            file.rules()
+        ),
+        advice,
+    )
 }
 
 fn peers(connected: usize, is_public: bool) -> Finding {
@@ -108,7 +177,11 @@ fn dht(servers: usize) -> Finding {
     match servers {
         0 => {
             let advice = "It fills by itself once a DHT server is connected.";
-            finding("dht", "No DHT server is known, so content is found at connected peers only.", Some(advice.into()))
+            finding(
+                "dht",
+                "No DHT server is known, so content is found at connected peers only.",
+                Some(advice.into()),
+            )
         }
         1 => finding("dht", "One DHT server is known.", None),
         more => finding("dht", format!("{more} DHT servers are known."), None),
@@ -133,7 +206,11 @@ fn to_forward(listen: &[Multiaddr]) -> String {
     };
     let mut all: Vec<_> = listen.iter().filter_map(forward).collect();
     all.dedup();
-    if all.is_empty() { "the ports of the swarm to this machine".into() } else { all.join(" and ") }
+    if all.is_empty() {
+        "the ports of the swarm to this machine".into()
+    } else {
+        all.join(" and ")
+    }
 }
 
 fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
@@ -176,10 +253,20 @@ fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
     let tries = found.punched + found.not_punched;
     let direct = match tries {
         0 => String::new(),
-        _ => format!(" {} of {tries} such connections became direct.", found.punched),
+        _ => format!(
+            " {} of {tries} such connections became direct.",
+            found.punched
+        ),
     };
-    let text = format!("Others reach this node through {} relay(s) only.{direct}", found.relays.len());
-    finding(about, text, Some(format!("This works, but is slower at first. {advice}")))
+    let text = format!(
+        "Others reach this node through {} relay(s) only.{direct}",
+        found.relays.len()
+    );
+    finding(
+        about,
+        text,
+        Some(format!("This works, but is slower at first. {advice}")),
+    )
 }
 
 #[cfg(test)]
@@ -188,17 +275,23 @@ mod tests {
 
     #[test]
     fn the_advice_fits_what_the_router_said() {
-        let listen: Vec<Multiaddr> =
-            ["/ip4/127.0.0.1/tcp/4001", "/ip4/192.168.1.5/tcp/4001", "/ip4/192.168.1.5/udp/4001/quic-v1"]
-                .map(|text| text.parse().unwrap())
-                .into();
+        let listen: Vec<Multiaddr> = [
+            "/ip4/127.0.0.1/tcp/4001",
+            "/ip4/192.168.1.5/tcp/4001",
+            "/ip4/192.168.1.5/udp/4001/quic-v1",
+        ]
+        .map(|text| text.parse().unwrap())
+        .into();
         let mut found = Reachability::default();
         assert!(reached(&found, &listen).ok);
         found.is_public = true;
         found.unreachable = listen.clone();
         found.port_mapping = PortMapping::NoRouter;
         let forward = "TCP port 4001 to 192.168.1.5 and UDP port 4001 to 192.168.1.5";
-        assert!(!to_forward(&["/ip4/198.51.100.1/tcp/4001/p2p-circuit".parse().unwrap()]).contains("4001"));
+        assert!(
+            !to_forward(&["/ip4/198.51.100.1/tcp/4001/p2p-circuit".parse().unwrap()])
+                .contains("4001")
+        );
         assert_eq!(
             reached(&found, &listen).advice.unwrap(),
             format!("Switch on UPnP on the router, or forward {forward}.")

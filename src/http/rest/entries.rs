@@ -20,11 +20,16 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v1/entries", Scope::Read, "Describe files, folders and symbolic links", entries)
-            .flag("offline", "Use only blocks in the repo")
-            .duration("timeout", "Time limit for each missing block")
-            .note("Names and targets are percent-encoded, as they need not be UTF-8.")
-            .lines::<EntryReply>(),
+        Route::post(
+            "/api/v1/entries",
+            Scope::Read,
+            "Describe files, folders and symbolic links",
+            entries,
+        )
+        .flag("offline", "Use only blocks in the repo")
+        .duration("timeout", "Time limit for each missing block")
+        .note("Names and targets are percent-encoded, as they need not be UTF-8.")
+        .lines::<EntryReply>(),
     ]
 }
 
@@ -125,7 +130,10 @@ async fn entries(
         EntrySelection::Chunks => Selection::Chunks,
         EntrySelection::Name(name) => Selection::Name(unescape(&name)),
         EntrySelection::Cids(cids) if cids.len() > MAX_CIDS => {
-            return Err(HttpError::invalid(format!("a request takes at most {MAX_CIDS} CIDs, not {}", cids.len())));
+            return Err(HttpError::invalid(format!(
+                "a request takes at most {MAX_CIDS} CIDs, not {}",
+                cids.len()
+            )));
         }
         EntrySelection::Cids(texts) => {
             let mut cids = Vec::new();
@@ -139,11 +147,14 @@ async fn entries(
 
     let names = params.names(&node)?;
     let path = Box::pin(names.resolve_path(&request.path)).await?;
-    let mut resolved = matches!(selection, Selection::Itself).then(|| path.to_string().into_bytes());
+    let mut resolved =
+        matches!(selection, Selection::Itself).then(|| path.to_string().into_bytes());
 
-    let entries = rpc::content(&node, &params)?.entries(path, selection).map_ok(move |entry| {
-        let name = resolved.take().unwrap_or(entry.name);
-        EntryReply::from(TreeEntry { name, ..entry })
-    });
+    let entries = rpc::content(&node, &params)?
+        .entries(path, selection)
+        .map_ok(move |entry| {
+            let name = resolved.take().unwrap_or(entry.name);
+            EntryReply::from(TreeEntry { name, ..entry })
+        });
     reply::lines(params.trailers, entries.map_err(HttpError::from)).await
 }

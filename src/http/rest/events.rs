@@ -28,18 +28,35 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 pub(super) fn rows() -> Vec<Route> {
     let selected = |route: Route| {
         route
-            .text("topics", "Some of `peers,members,pins,tasks,alerts`; all by default")
+            .text(
+                "topics",
+                "Some of `peers,members,pins,tasks,alerts`; all by default",
+            )
             .number("after", "Resume after the event with this id")
     };
     vec![
-        selected(Route::get("/api/v1/events", Scope::Read, "Follow the node's events", follow))
-            .choice("format", &["sse", "lines"], "Server-sent events (default), or one JSON value a line")
-            .events::<Event>()
-            .lines::<Event>()
-            .note("As `events`. The header `Last-Event-ID` overrides `after`."),
-        selected(Route::get("/api/v1/events/ws", Scope::Read, "Follow the node's events over a WebSocket", websocket))
-            .websocket()
-            .note("Each text message is one event."),
+        selected(Route::get(
+            "/api/v1/events",
+            Scope::Read,
+            "Follow the node's events",
+            follow,
+        ))
+        .choice(
+            "format",
+            &["sse", "lines"],
+            "Server-sent events (default), or one JSON value a line",
+        )
+        .events::<Event>()
+        .lines::<Event>()
+        .note("As `events`. The header `Last-Event-ID` overrides `after`."),
+        selected(Route::get(
+            "/api/v1/events/ws",
+            Scope::Read,
+            "Follow the node's events over a WebSocket",
+            websocket,
+        ))
+        .websocket()
+        .note("Each text message is one event."),
     ]
 }
 
@@ -49,10 +66,23 @@ async fn subscribe(
     params: &Params,
     last_id: Option<u64>,
 ) -> Result<Reader, HttpError> {
-    let names = params.text("topics").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty());
-    let topics: Vec<Topic> = names.map(str::parse).collect::<Result<_, _>>().map_err(HttpError::usage)?;
-    let heartbeat = daemon.map_or(DEFAULT_HEARTBEAT, |daemon| daemon.serving.options.heartbeat_interval);
-    Ok(node.events()?.subscribe(&topics, last_id.or(params.number("after")?), heartbeat).await?)
+    let names = params
+        .text("topics")
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty());
+    let topics: Vec<Topic> = names
+        .map(str::parse)
+        .collect::<Result<_, _>>()
+        .map_err(HttpError::usage)?;
+    let heartbeat = daemon.map_or(DEFAULT_HEARTBEAT, |daemon| {
+        daemon.serving.options.heartbeat_interval
+    });
+    Ok(node
+        .events()?
+        .subscribe(&topics, last_id.or(params.number("after")?), heartbeat)
+        .await?)
 }
 
 async fn follow(
@@ -63,22 +93,35 @@ async fn follow(
 ) -> Result<Response, HttpError> {
     // Events have no name, so that an `EventSource` passes all of them to `onmessage`.
     let (media_type, framed): (_, fn(Encoded) -> String) = match params.text("format") {
-        None | Some("sse") => ("text/event-stream", |event| format!("id: {}\ndata: {}\n\n", event.id, event.json)),
+        None | Some("sse") => ("text/event-stream", |event| {
+            format!("id: {}\ndata: {}\n\n", event.id, event.json)
+        }),
         Some("lines") => ("application/json", |event| format!("{}\n", event.json)),
-        Some(other) => return Err(HttpError::usage(format!("there is no format '{other}'; use sse or lines"))),
+        Some(other) => {
+            return Err(HttpError::usage(format!(
+                "there is no format '{other}'; use sse or lines"
+            )));
+        }
     };
-    let last_id = headers.get("last-event-id").filter(|id| !id.is_empty()).map(|id| {
-        id.to_str()
-            .ok()
-            .and_then(|id| id.parse().ok())
-            .ok_or_else(|| HttpError::usage("Last-Event-ID is no event's id"))
-    });
+    let last_id = headers
+        .get("last-event-id")
+        .filter(|id| !id.is_empty())
+        .map(|id| {
+            id.to_str()
+                .ok()
+                .and_then(|id| id.parse().ok())
+                .ok_or_else(|| HttpError::usage("Last-Event-ID is no event's id"))
+        });
     let reader = subscribe(&node, daemon.ok(), &params, last_id.transpose()?).await?;
     let events = stream::unfold(reader, move |mut reader| async move {
         Some((Ok::<_, Infallible>(framed(reader.next().await?)), reader))
     });
     // The last header keeps nginx from holding events back.
-    let headers = [("content-type", media_type), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
+    let headers = [
+        ("content-type", media_type),
+        ("cache-control", "no-store"),
+        ("x-accel-buffering", "no"),
+    ];
     Ok((headers, Body::from_stream(events)).into_response())
 }
 
@@ -89,12 +132,16 @@ async fn websocket(
     caller: Caller,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, HttpError> {
-    let upgrade = upgrade.map_err(|why| HttpError::usage(format!("this route is for WebSocket clients: {why}")))?;
+    let upgrade = upgrade
+        .map_err(|why| HttpError::usage(format!("this route is for WebSocket clients: {why}")))?;
     let upgrade = upgrade
         .read_buffer_size(MAX_RECEIVED_BYTES)
         .max_frame_size(MAX_RECEIVED_BYTES)
         .max_message_size(MAX_RECEIVED_BYTES);
-    let (reader, tasks) = (subscribe(&node, daemon.ok(), &params, None).await?, node.tasks().clone());
+    let (reader, tasks) = (
+        subscribe(&node, daemon.ok(), &params, None).await?,
+        node.tasks().clone(),
+    );
     Ok(upgrade.on_upgrade(move |socket| async move {
         // Boxed, or each future that it passes through would have room for a copy.
         let mut socket = Box::new(socket);
@@ -105,7 +152,10 @@ async fn websocket(
                 () = caller.revoked() => (close_code::POLICY, "the token is no longer valid"),
                 _ = send(&mut socket, reader) => return,
             };
-            let close = Message::Close(Some(CloseFrame { code, reason: reason.into() }));
+            let close = Message::Close(Some(CloseFrame {
+                code,
+                reason: reason.into(),
+            }));
             let _ = tokio::time::timeout(CLOSE_LIMIT, socket.send(close)).await;
         });
     }))

@@ -19,8 +19,8 @@ use crate::{
         reply,
     },
     jobs::{
-        BundleParts, FailedTask, JobList, JobLog, JobState, JobStatus, JobTasks, PackedBundle, RemovedJob, Request,
-        WorkerPythons,
+        BundleParts, FailedTask, JobList, JobLog, JobState, JobStatus, JobTasks, PackedBundle,
+        RemovedJob, Request, WorkerPythons,
     },
     node::{Job, JobOutput, JobProgress, Node},
 };
@@ -42,7 +42,11 @@ pub enum JobEvent {
 }
 
 /// Runs a job for as long as the request lasts.
-pub async fn run(node: State<Node>, params: Params, job: Json<Job>) -> Result<Response<Body>, HttpError> {
+pub async fn run(
+    node: State<Node>,
+    params: Params,
+    job: Json<Job>,
+) -> Result<Response<Body>, HttpError> {
     run_as(node, Caller::default(), params, job).await
 }
 
@@ -56,10 +60,16 @@ pub(super) async fn run_as(
     caller.check_job(&job)?;
     job.is_unpinned = !caller.has(Write);
 
-    let is_owner = OwnerProof::redeem(node.repo().dir(), params.text("owner").unwrap_or_default()).await;
-    let jobs = if is_owner { node.jobs()?.for_owner() } else { node.jobs()?.clone() };
+    let is_owner =
+        OwnerProof::redeem(node.repo().dir(), params.text("owner").unwrap_or_default()).await;
+    let jobs = if is_owner {
+        node.jobs()?.for_owner()
+    } else {
+        node.jobs()?.clone()
+    };
 
-    let ((progress, latest), (mut done, output)) = (watch::channel(JobProgress::default()), oneshot::channel());
+    let ((progress, latest), (mut done, output)) =
+        (watch::channel(JobProgress::default()), oneshot::channel());
     // A task of its own, so that a caller that reads slowly does not hold the job up.
     node.tasks().spawn("job", async move {
         tokio::select! {
@@ -92,41 +102,106 @@ pub(super) async fn run_as(
 pub(super) fn rows() -> Vec<Route> {
     let of_job = |route: Route| route.text("id", "The job's ID").required();
     vec![
-        Route::post("/api/v1/jobs/submit", Tasks, "Submit a job that outlives the request", submit)
-            .text("key", "Any text; a later request with the same key on this node names the same job")
-            .note("Replies when members have copied the input, or have failed to."),
-        Route::get("/api/v1/jobs", Read, "List the detached jobs, the newest first", list)
-            .or(Tasks)
-            .choice("state", JobState::OF_JOBS, "Only those in this state")
-            .text("after", "`next` of the previous page")
-            .number("limit", "Jobs of a page, 100 at most"),
-        of_job(Route::get("/api/v1/jobs/status", Read, "Show a job and its stages", status).or(Tasks))
-            .number("wait_ms", "How long to wait for its end, 20,000 at most"),
-        of_job(Route::get("/api/v1/jobs/tasks", Read, "List a job's tasks with workers and times", tasks).or(Tasks))
-            .choice("state", JobState::NAMES, "Only those in this state")
-            .number("after", "`next` of the previous page")
-            .number("limit", "Tasks of a page, 1,000 at most"),
-        of_job(Route::get("/api/v1/jobs/logs", Read, "Read what a job's tasks have printed", logs))
-            .flag("follow", "Continue until the job ends")
-            .flag("failed", "Only failed tasks")
-            .lines::<JobLog>(),
-        of_job(Route::post("/api/v1/jobs/cancel", Tasks, "Cancel a job and its tasks", cancel)),
-        of_job(Route::post("/api/v1/jobs/retry", Tasks, "Run what is missing of a failed or cancelled job", retry))
-            .flag("from_scratch", "Discard its results so far, and run everything again"),
-        of_job(Route::post("/api/v1/jobs/rm", Tasks, "Remove an ended job, and release its input and results", remove))
-            .note("A token without the scope `write` removes only the jobs that it has submitted."),
-        Route::get("/api/v1/jobs/pythons", Read, "List the Pythons of the workers, for a job's libraries", pythons)
-            .or(Tasks)
-            .flag("this-node", "Only this node's, as without a cluster"),
-        Route::post("/api/v1/jobs/pack", Write, "Make a bundle of a program's folder and libraries", pack)
-            .note("The node keeps it from garbage collection for an hour."),
+        Route::post(
+            "/api/v1/jobs/submit",
+            Tasks,
+            "Submit a job that outlives the request",
+            submit,
+        )
+        .text(
+            "key",
+            "Any text; a later request with the same key on this node names the same job",
+        )
+        .note("Replies when members have copied the input, or have failed to."),
+        Route::get(
+            "/api/v1/jobs",
+            Read,
+            "List the detached jobs, the newest first",
+            list,
+        )
+        .or(Tasks)
+        .choice("state", JobState::OF_JOBS, "Only those in this state")
+        .text("after", "`next` of the previous page")
+        .number("limit", "Jobs of a page, 100 at most"),
+        of_job(
+            Route::get(
+                "/api/v1/jobs/status",
+                Read,
+                "Show a job and its stages",
+                status,
+            )
+            .or(Tasks),
+        )
+        .number("wait_ms", "How long to wait for its end, 20,000 at most"),
+        of_job(
+            Route::get(
+                "/api/v1/jobs/tasks",
+                Read,
+                "List a job's tasks with workers and times",
+                tasks,
+            )
+            .or(Tasks),
+        )
+        .choice("state", JobState::NAMES, "Only those in this state")
+        .number("after", "`next` of the previous page")
+        .number("limit", "Tasks of a page, 1,000 at most"),
+        of_job(Route::get(
+            "/api/v1/jobs/logs",
+            Read,
+            "Read what a job's tasks have printed",
+            logs,
+        ))
+        .flag("follow", "Continue until the job ends")
+        .flag("failed", "Only failed tasks")
+        .lines::<JobLog>(),
+        of_job(Route::post(
+            "/api/v1/jobs/cancel",
+            Tasks,
+            "Cancel a job and its tasks",
+            cancel,
+        )),
+        of_job(Route::post(
+            "/api/v1/jobs/retry",
+            Tasks,
+            "Run what is missing of a failed or cancelled job",
+            retry,
+        ))
+        .flag(
+            "from_scratch",
+            "Discard its results so far, and run everything again",
+        ),
+        of_job(Route::post(
+            "/api/v1/jobs/rm",
+            Tasks,
+            "Remove an ended job, and release its input and results",
+            remove,
+        ))
+        .note("A token without the scope `write` removes only the jobs that it has submitted."),
+        Route::get(
+            "/api/v1/jobs/pythons",
+            Read,
+            "List the Pythons of the workers, for a job's libraries",
+            pythons,
+        )
+        .or(Tasks)
+        .flag("this-node", "Only this node's, as without a cluster"),
+        Route::post(
+            "/api/v1/jobs/pack",
+            Write,
+            "Make a bundle of a program's folder and libraries",
+            pack,
+        )
+        .note("The node keeps it from garbage collection for an hour."),
     ]
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 fn text(params: &Params, name: &str) -> Option<String> {
-    params.text(name).filter(|text| !text.is_empty()).map(str::to_owned)
+    params
+        .text(name)
+        .filter(|text| !text.is_empty())
+        .map(str::to_owned)
 }
 
 fn id(params: &Params) -> Result<String, HttpError> {
@@ -134,21 +209,30 @@ fn id(params: &Params) -> Result<String, HttpError> {
 }
 
 fn state(params: &Params) -> Result<Option<JobState>, HttpError> {
-    serde_json::from_value(text(params, "state").into()).map_err(|error| HttpError::invalid(format!("state: {error}")))
+    serde_json::from_value(text(params, "state").into())
+        .map_err(|error| HttpError::invalid(format!("state: {error}")))
 }
 
 /// The name of the caller's token, if that may not pin. Its jobs have a quota, and it removes no others.
 fn limited_token(caller: &Caller) -> Option<String> {
-    caller.name().filter(|_| !caller.has(Write)).map(str::to_owned)
+    caller
+        .name()
+        .filter(|_| !caller.has(Write))
+        .map(str::to_owned)
 }
 
-async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> Result<T, HttpError> {
+async fn call<T: serde::de::DeserializeOwned>(
+    node: &Node,
+    request: Request,
+) -> Result<T, HttpError> {
     Ok(node.jobs()?.call(request).await?)
 }
 
 fn hide_entries(caller: &Caller, failed: &mut [FailedTask]) {
     if !caller.has(Read) {
-        failed.iter_mut().for_each(|task| task.entries.fill(HIDDEN_ENTRY.into()));
+        failed
+            .iter_mut()
+            .for_each(|task| task.entries.fill(HIDDEN_ENTRY.into()));
     }
 }
 
@@ -165,13 +249,23 @@ async fn submit(
 ) -> Reply<JobStatus> {
     caller.check_job(&job)?;
 
-    let roots: Vec<_> = job.inputs().into_iter().filter_map(|input| cid::parse(input).ok()).collect();
+    let roots: Vec<_> = job
+        .inputs()
+        .into_iter()
+        .filter_map(|input| cid::parse(input).ok())
+        .collect();
     let mut uploads = Vec::new();
     for root in roots {
         uploads.push(node.registry().take_upload(root).await?);
     }
 
-    Ok(shown_to(&caller, node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
+    Ok(shown_to(
+        &caller,
+        node.jobs()?
+            .submit(job, text(&params, "key"), limited_token(&caller))
+            .boxed()
+            .await?,
+    ))
 }
 
 async fn pythons(State(node): State<Node>, params: Params) -> Reply<WorkerPythons> {
@@ -185,54 +279,101 @@ async fn pack(State(node): State<Node>, Json(parts): Json<BundleParts>) -> Reply
 
 async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobList> {
     let limit = params.number("limit")?;
-    let request = Request::List { state: state(&params)?, after: text(&params, "after"), limit };
+    let request = Request::List {
+        state: state(&params)?,
+        after: text(&params, "after"),
+        limit,
+    };
 
     let mut list: JobList = call(&node, request).await?;
-    list.jobs.iter_mut().for_each(|job| hide_entries(&caller, &mut job.failed));
+    list.jobs
+        .iter_mut()
+        .for_each(|job| hide_entries(&caller, &mut job.failed));
     Ok(axum::Json(list))
 }
 
 async fn status(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
-    let request = Request::Status { id: id(&params)?, wait_ms: params.number("wait_ms")? };
+    let request = Request::Status {
+        id: id(&params)?,
+        wait_ms: params.number("wait_ms")?,
+    };
     Ok(shown_to(&caller, call(&node, request).await?))
 }
 
 async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobTasks> {
     let (after, limit) = (params.number("after")?, params.number("limit")?);
-    let request = Request::Tasks { id: id(&params)?, state: state(&params)?, after, limit };
+    let request = Request::Tasks {
+        id: id(&params)?,
+        state: state(&params)?,
+        after,
+        limit,
+    };
 
     let mut page: JobTasks = call(&node, request).await?;
     if !caller.has(Read) {
-        page.tasks.iter_mut().for_each(|task| task.first = HIDDEN_ENTRY.into());
+        page.tasks
+            .iter_mut()
+            .for_each(|task| task.first = HIDDEN_ENTRY.into());
     }
     Ok(axum::Json(page))
 }
 
 async fn cancel(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
-    Ok(shown_to(&caller, call(&node, Request::Cancel { id: id(&params)? }).await?))
+    Ok(shown_to(
+        &caller,
+        call(&node, Request::Cancel { id: id(&params)? }).await?,
+    ))
 }
 
 async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
     let id = id(&params)?;
-    let job: JobStatus = call(&node, Request::Status { id: id.clone(), wait_ms: None }).await?;
+    let job: JobStatus = call(
+        &node,
+        Request::Status {
+            id: id.clone(),
+            wait_ms: None,
+        },
+    )
+    .await?;
     for stage in &job.stages {
         caller.check_start(&Work::of_stage(&stage.kind))?;
     }
 
     let request = match params.flag("from_scratch")? {
-        Some(true) => Request::Restart { id, token: limited_token(&caller) },
+        Some(true) => Request::Restart {
+            id,
+            token: limited_token(&caller),
+        },
         _ => Request::Retry { id },
     };
     Ok(shown_to(&caller, call(&node, request).await?))
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, params: Params) -> Reply<RemovedJob> {
-    call(&node, Request::Remove { id: id(&params)?, token: limited_token(&caller) }).await.map(axum::Json)
+    call(
+        &node,
+        Request::Remove {
+            id: id(&params)?,
+            token: limited_token(&caller),
+        },
+    )
+    .await
+    .map(axum::Json)
 }
 
 async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let state = params.flag("failed")?.unwrap_or(false).then_some(JobState::Failed);
-    let logs = node.jobs()?.logs(id(&params)?, state, params.flag("follow")?.unwrap_or(false));
+    let state = params
+        .flag("failed")?
+        .unwrap_or(false)
+        .then_some(JobState::Failed);
+    let logs = node
+        .jobs()?
+        .logs(id(&params)?, state, params.flag("follow")?.unwrap_or(false));
     let lines = reply::json_lines(logs.map_err(HttpError::from)).boxed();
-    reply::stream(reply::StreamType::Lines, params.trailers, reply::with_keep_alive(lines).boxed()).await
+    reply::stream(
+        reply::StreamType::Lines,
+        params.trailers,
+        reply::with_keep_alive(lines).boxed(),
+    )
+    .await
 }

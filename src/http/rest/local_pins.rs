@@ -18,9 +18,14 @@ const MAX_LIMIT: usize = 1000;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/pins", Scope::Read, "List a page of this node's own pins", list)
-            .text("after", "`next` of the previous page")
-            .number("limit", "Most pins, from 1 to 1,000; 100 by default"),
+        Route::get(
+            "/api/v1/pins",
+            Scope::Read,
+            "List a page of this node's own pins",
+            list,
+        )
+        .text("after", "`next` of the previous page")
+        .number("limit", "Most pins, from 1 to 1,000; 100 by default"),
     ]
 }
 
@@ -46,7 +51,10 @@ struct LocalPin {
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Json<LocalPins>, HttpError> {
     let after = params.text("after").map(cids::parse).transpose()?;
-    let limit = params.number::<usize>("limit")?.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
+    let limit = params
+        .number::<usize>("limit")?
+        .unwrap_or(DEFAULT_LIMIT)
+        .clamp(1, MAX_LIMIT);
     let listing = spawn_blocking(move || node.repo().pins().list(after.as_ref(), limit + 1));
     let found = listing.await.map_err(|_| HttpError::stopping())??;
     let next = (found.len() > limit).then(|| found[limit - 1].cid.to_string());
@@ -55,5 +63,8 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Json<LocalPins
         name: pin.name,
         recursive: pin.kind == PinKind::Recursive,
     });
-    Ok(Json(LocalPins { pins: pins.collect(), next }))
+    Ok(Json(LocalPins {
+        pins: pins.collect(),
+        next,
+    }))
 }

@@ -86,21 +86,57 @@ pub struct MemberName {
 
 async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + use<>, HttpError> {
     let facts = node.online()?.cluster.member_facts().await;
-    Ok(move |peer: &str| Some(facts.get(&id_text::decode::<PeerId>(peer).ok()?)?.name.clone()))
+    Ok(move |peer: &str| {
+        Some(
+            facts
+                .get(&id_text::decode::<PeerId>(peer).ok()?)?
+                .name
+                .clone(),
+        )
+    })
 }
 
 /// The current state of the cluster.
 pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpError> {
-    let notes = bucket_risk::of_members(&node.online()?.cluster).boxed().shared();
-    let reading = async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
+    let notes = bucket_risk::of_members(&node.online()?.cluster)
+        .boxed()
+        .shared();
+    let reading =
+        async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
     let (Json(reply), name) = alongside(reading, Some(notes.clone().map(drop))).await?;
-    let mut notes = if reply.status.leader.is_some() { notes.await } else { Vec::new() };
+    let mut notes = if reply.status.leader.is_some() {
+        notes.await
+    } else {
+        Vec::new()
+    };
     notes.extend(reply.status.members.iter().filter_map(drain_note));
 
-    let ClusterReply { status, feature_level, warnings, healthy } = reply;
-    let StatusReply { cluster, leader, term, committed, applied, me, members } = status;
-    let members = members.into_iter().map(|member| Named { name: name(&member.peer), member }).collect();
-    let me = Named { name: name(&me.peer), member: me };
+    let ClusterReply {
+        status,
+        feature_level,
+        warnings,
+        healthy,
+    } = reply;
+    let StatusReply {
+        cluster,
+        leader,
+        term,
+        committed,
+        applied,
+        me,
+        members,
+    } = status;
+    let members = members
+        .into_iter()
+        .map(|member| Named {
+            name: name(&member.peer),
+            member,
+        })
+        .collect();
+    let me = Named {
+        name: name(&me.peer),
+        member: me,
+    };
     Ok(Json(NamedStatus {
         cluster,
         leader,
@@ -118,7 +154,11 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
 }
 
 /// A drain outlasts restarts. Masters may be drained for good, so that they hold no copies.
-fn drain_note(MemberReply { peer, role, state, .. }: &MemberReply) -> Option<String> {
+fn drain_note(
+    MemberReply {
+        peer, role, state, ..
+    }: &MemberReply,
+) -> Option<String> {
     (*role == Role::Worker && state == "draining").then(|| {
         format!("the worker {peer} is drained, and takes no tasks or copies until 'ipfs-kit cluster undrain {peer}'")
     })
@@ -126,24 +166,60 @@ fn drain_note(MemberReply { peer, role, state, .. }: &MemberReply) -> Option<Str
 
 /// The masters and workers of the cluster.
 pub async fn peers(State(node): State<Node>) -> Result<Json<Vec<Named<MemberReply>>>, HttpError> {
-    let (Json(members), name) = tokio::try_join!(cluster::peers(State(node.clone())), name_finder(&node))?;
-    Ok(Json(members.into_iter().map(|member| Named { name: name(&member.peer), member }).collect()))
+    let (Json(members), name) =
+        tokio::try_join!(cluster::peers(State(node.clone())), name_finder(&node))?;
+    Ok(Json(
+        members
+            .into_iter()
+            .map(|member| Named {
+                name: name(&member.peer),
+                member,
+            })
+            .collect(),
+    ))
 }
 
 /// The names of all members.
 pub async fn names(State(node): State<Node>) -> Result<Json<NamesReply>, HttpError> {
     let cluster = &node.online()?.cluster;
     cluster.check_member()?;
-    let member = |(peer, Facts { name, role, preset, labels, .. }): (PeerId, Facts)| {
-        Some(MemberName { peer: peer.to_string(), name, role: role?, preset, labels })
+    let member = |(
+        peer,
+        Facts {
+            name,
+            role,
+            preset,
+            labels,
+            ..
+        },
+    ): (PeerId, Facts)| {
+        Some(MemberName {
+            peer: peer.to_string(),
+            name,
+            role: role?,
+            preset,
+            labels,
+        })
     };
-    Ok(Json(NamesReply { members: cluster.member_facts().await.into_iter().filter_map(member).collect() }))
+    Ok(Json(NamesReply {
+        members: cluster
+            .member_facts()
+            .await
+            .into_iter()
+            .filter_map(member)
+            .collect(),
+    }))
 }
 
 /// The peer ID of the member that is called `text`; any other text stays as it is.
 pub async fn id_of(node: &Node, text: &str) -> Result<String, HttpError> {
-    let online = node.online().ok().filter(|_| Facts::is_name(text) && cids::peer_named(text).is_none());
-    let Some(online) = online else { return Ok(text.into()) };
+    let online = node
+        .online()
+        .ok()
+        .filter(|_| Facts::is_name(text) && cids::peer_named(text).is_none());
+    let Some(online) = online else {
+        return Ok(text.into());
+    };
     match online.cluster.resolve_member(text).await {
         Ok(peer) => Ok(peer.to_string()),
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Invalid) => Ok(text.into()),

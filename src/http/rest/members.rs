@@ -110,7 +110,13 @@ const UNCONFIRMED: &str = "no master has confirmed this; if the cluster still ex
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 fn changed(member: Member) -> Reply<ChangedMember> {
-    let Member { node, peer, role, state, .. } = member;
+    let Member {
+        node,
+        peer,
+        role,
+        state,
+        ..
+    } = member;
     Ok(axum::Json(ChangedMember {
         peer: peer.to_string(),
         node: Some(node.to_string()),
@@ -121,43 +127,87 @@ fn changed(member: Member) -> Reply<ChangedMember> {
 }
 
 /// Ends a membership.
-pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ChangedMember> {
+pub async fn remove(
+    State(node): State<Node>,
+    Json(request): Json<RemoveRequest>,
+) -> Reply<ChangedMember> {
     let cluster = &node.online()?.cluster;
-    let request = RemoveRequest { member: id_of(&node, &request.member).await?, ..request };
+    let request = RemoveRequest {
+        member: id_of(&node, &request.member).await?,
+        ..request
+    };
     let warning = cluster.removal_warning(Some(&request.member)).await;
-    match (cluster.remove(&request.member, request.force).await, id_text::decode(&request.member)) {
+    match (
+        cluster.remove(&request.member, request.force).await,
+        id_text::decode(&request.member),
+    ) {
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
             cluster.remove_leecher(peer, request.force).await?;
             let state = MemberState::Removed.to_string();
-            Ok(axum::Json(ChangedMember { peer: request.member, node: None, role: Role::Leecher, state, warning }))
+            Ok(axum::Json(ChangedMember {
+                peer: request.member,
+                node: None,
+                role: Role::Leecher,
+                state,
+                warning,
+            }))
         }
-        (removed, _) => Ok(axum::Json(ChangedMember { warning, ..changed(removed?)?.0 })),
+        (removed, _) => Ok(axum::Json(ChangedMember {
+            warning,
+            ..changed(removed?)?.0
+        })),
     }
 }
 
 /// Stops assigning tasks to a member.
-pub async fn drain(State(node): State<Node>, Json(request): Json<MemberRequest>) -> Reply<ChangedMember> {
+pub async fn drain(
+    State(node): State<Node>,
+    Json(request): Json<MemberRequest>,
+) -> Reply<ChangedMember> {
     changed(node.online()?.cluster.drain(&request.member, true).await?)
 }
 
 /// Assigns tasks to a drained member again.
-pub async fn undrain(State(node): State<Node>, Json(request): Json<MemberRequest>) -> Reply<ChangedMember> {
+pub async fn undrain(
+    State(node): State<Node>,
+    Json(request): Json<MemberRequest>,
+) -> Reply<ChangedMember> {
     changed(node.online()?.cluster.drain(&request.member, false).await?)
 }
 
 /// Gives a member another role.
-pub async fn set_role(State(node): State<Node>, Json(request): Json<RoleRequest>) -> Reply<ChangedMember> {
-    changed(node.online()?.cluster.set_role(&id_of(&node, &request.member).await?, request.role).await?)
+pub async fn set_role(
+    State(node): State<Node>,
+    Json(request): Json<RoleRequest>,
+) -> Reply<ChangedMember> {
+    changed(
+        node.online()?
+            .cluster
+            .set_role(&id_of(&node, &request.member).await?, request.role)
+            .await?,
+    )
 }
 
 /// Passes the leadership on.
-pub async fn transfer_leader(State(node): State<Node>, Json(request): Json<LeaderRequest>) -> Reply<LeaderReply> {
-    let leader = node.online()?.cluster.transfer_leader(request.member.as_deref()).await?;
-    Ok(axum::Json(LeaderReply { leader: leader.to_string() }))
+pub async fn transfer_leader(
+    State(node): State<Node>,
+    Json(request): Json<LeaderRequest>,
+) -> Reply<LeaderReply> {
+    let leader = node
+        .online()?
+        .cluster
+        .transfer_leader(request.member.as_deref())
+        .await?;
+    Ok(axum::Json(LeaderReply {
+        leader: leader.to_string(),
+    }))
 }
 
 /// Ends the node's own membership.
-pub async fn leave(State(node): State<Node>, Json(request): Json<LeaveRequest>) -> Reply<LeaveReply> {
+pub async fn leave(
+    State(node): State<Node>,
+    Json(request): Json<LeaveRequest>,
+) -> Reply<LeaveReply> {
     let mut warning = None;
     let departure = if request.force && node.online().is_err() {
         Cluster::leave_offline(node.repo()).await?
@@ -169,8 +219,14 @@ pub async fn leave(State(node): State<Node>, Json(request): Json<LeaveRequest>) 
         cluster.depart(request.force).await?
     };
 
-    let warning = departure.is_unconfirmed.then(|| UNCONFIRMED.to_owned()).or(warning);
-    Ok(axum::Json(LeaveReply { cluster: departure.cluster.to_string(), warning }))
+    let warning = departure
+        .is_unconfirmed
+        .then(|| UNCONFIRMED.to_owned())
+        .or(warning);
+    Ok(axum::Json(LeaveReply {
+        cluster: departure.cluster.to_string(),
+        warning,
+    }))
 }
 
 /// The state and the key of the cluster, from which a new master can be made.

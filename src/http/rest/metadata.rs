@@ -188,16 +188,37 @@ impl From<Entry> for MetaRecord {
 }
 
 impl MetaRecord {
-    fn by(author: String, Entry { cid, stamp, record, .. }: Entry) -> Self {
-        let time = i64::try_from(stamp.ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    fn by(
+        author: String,
+        Entry {
+            cid, stamp, record, ..
+        }: Entry,
+    ) -> Self {
+        let time = i64::try_from(stamp.ms)
+            .ok()
+            .and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let time = time.map(|time| time.to_string());
-        MetaRecord { author: Some(author), time, ..MetaRecord::of(cid, record.unwrap_or_default()) }
+        MetaRecord {
+            author: Some(author),
+            time,
+            ..MetaRecord::of(cid, record.unwrap_or_default())
+        }
     }
 
     /// A record that is not stored yet.
     pub(crate) fn of(cid: Cid, record: Record) -> Self {
-        let Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties } =
-            record;
+        let Record {
+            name,
+            title,
+            description,
+            creator,
+            media_type,
+            size,
+            tags,
+            derived_from,
+            locations,
+            properties,
+        } = record;
         MetaRecord {
             cid: cid.to_string(),
             name,
@@ -216,10 +237,35 @@ impl MetaRecord {
     }
 
     pub(crate) fn read(self) -> Result<(Cid, Record), HttpError> {
-        let MetaRecord { name, title, description, creator, media_type, size, tags, locations, properties, .. } = self;
-        let derived_from = self.derived_from.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
-        let record =
-            Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties };
+        let MetaRecord {
+            name,
+            title,
+            description,
+            creator,
+            media_type,
+            size,
+            tags,
+            locations,
+            properties,
+            ..
+        } = self;
+        let derived_from = self
+            .derived_from
+            .iter()
+            .map(|text| cid::parse(text))
+            .collect::<Result<_, _>>()?;
+        let record = Record {
+            name,
+            title,
+            description,
+            creator,
+            media_type,
+            size,
+            tags,
+            derived_from,
+            locations,
+            properties,
+        };
         Ok((cid::parse(&self.cid)?, record))
     }
 }
@@ -228,7 +274,13 @@ fn all(entries: Vec<Entry>) -> Vec<MetaRecord> {
     // Base58 is slow, and authors are few.
     let mut authors = BTreeMap::new();
     let record = |entry: Entry| {
-        MetaRecord::by(authors.entry(entry.author).or_insert_with_key(ToString::to_string).clone(), entry)
+        MetaRecord::by(
+            authors
+                .entry(entry.author)
+                .or_insert_with_key(ToString::to_string)
+                .clone(),
+            entry,
+        )
     };
     entries.into_iter().map(record).collect()
 }
@@ -243,9 +295,15 @@ async fn complete(node: &Node, cid: Cid, record: &mut Record) {
         return;
     }
     let (content, path) = (node.content().offline(), DagPath::from(cid));
-    let Ok(stat) = content.stat(&path).await else { return };
+    let Ok(stat) = content.stat(&path).await else {
+        return;
+    };
     match stat.kind {
-        EntryKind::Directory => drop(record.media_type.get_or_insert_with(|| "inode/directory".into())),
+        EntryKind::Directory => drop(
+            record
+                .media_type
+                .get_or_insert_with(|| "inode/directory".into()),
+        ),
         EntryKind::File => {
             record.size.get_or_insert(stat.size);
             if record.media_type.is_some() {
@@ -273,21 +331,39 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
 
 /// Stores records, replacing this node's earlier ones about their CIDs.
 pub async fn put(State(node): State<Node>, Json(request): Json<MetaRecords>) -> Reply<MetaRecords> {
-    Ok(axum::Json(MetaRecords { records: all(store(&node, request).await?) }))
+    Ok(axum::Json(MetaRecords {
+        records: all(store(&node, request).await?),
+    }))
 }
 
 /// As [`put`], for many records: the answer has their number only.
-pub async fn import(State(node): State<Node>, Json(request): Json<MetaRecords>) -> Reply<MetaImported> {
-    Ok(axum::Json(MetaImported { imported: store(&node, request).await?.len() as u64 }))
+pub async fn import(
+    State(node): State<Node>,
+    Json(request): Json<MetaRecords>,
+) -> Reply<MetaImported> {
+    Ok(axum::Json(MetaImported {
+        imported: store(&node, request).await?.len() as u64,
+    }))
 }
 
 /// Removes this node's records about CIDs.
-pub async fn remove(State(node): State<Node>, Json(request): Json<MetaRemoval>) -> Reply<MetaRemoval> {
+pub async fn remove(
+    State(node): State<Node>,
+    Json(request): Json<MetaRemoval>,
+) -> Reply<MetaRemoval> {
     let mut removed = Vec::with_capacity(request.cids.len());
     for text in &request.cids {
         let cid = cid::parse(text)?;
-        if !node.metadata().get(cid).await?.iter().any(|entry| entry.author == node.peer_id()) {
-            let why = format!("this node has no record of its own about {cid}; only its author can remove a record");
+        if !node
+            .metadata()
+            .get(cid)
+            .await?
+            .iter()
+            .any(|entry| entry.author == node.peer_id())
+        {
+            let why = format!(
+                "this node has no record of its own about {cid}; only its author can remove a record"
+            );
             return Err(HttpError::new(Kind::NotFound, why));
         }
         removed.push((cid, None));
@@ -299,7 +375,9 @@ pub async fn remove(State(node): State<Node>, Json(request): Json<MetaRemoval>) 
 
 /// The records of all authors about a CID.
 pub async fn get(State(node): State<Node>, params: Params) -> Reply<MetaRecords> {
-    Ok(axum::Json(MetaRecords { records: all(node.metadata().get(params.cid()?).await?) }))
+    Ok(axum::Json(MetaRecords {
+        records: all(node.metadata().get(params.cid()?).await?),
+    }))
 }
 
 /// The records that match a query.
@@ -309,37 +387,59 @@ pub async fn query(State(node): State<Node>, params: Params) -> Reply<MetaFound>
         let found = Order::ALL.iter().find(|(known, _)| *known == name);
         query.order = found.map(|(_, order)| *order).ok_or_else(|| {
             let names: Vec<_> = Order::ALL.iter().map(|(name, _)| *name).collect();
-            HttpError::invalid(format!("there is no order '{name}'; use {}", names.join(", ")))
+            HttpError::invalid(format!(
+                "there is no order '{name}'; use {}",
+                names.join(", ")
+            ))
         })?;
     }
     query.limit = params.number("limit")?.unwrap_or(query.limit);
     let found = node.metadata().find(query.clone()).await?;
-    let hints = if found.entries.is_empty() { node.metadata().hints(query).await? } else { Vec::new() };
+    let hints = if found.entries.is_empty() {
+        node.metadata().hints(query).await?
+    } else {
+        Vec::new()
+    };
     heavy::step(size_of_val(found.entries.as_slice())).await;
-    Ok(axum::Json(MetaFound { records: all(found.entries), index: found.index, compared: found.compared, hints }))
+    Ok(axum::Json(MetaFound {
+        records: all(found.entries),
+        index: found.index,
+        compared: found.compared,
+        hints,
+    }))
 }
 
 /// A page of all records.
 pub async fn page(State(node): State<Node>, params: Params) -> Reply<MetaPage> {
-    let after = params.text("after").map(|text| data_encoding::HEXLOWER.decode(text.as_bytes()));
-    let after = after.transpose().map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?;
+    let after = params
+        .text("after")
+        .map(|text| data_encoding::HEXLOWER.decode(text.as_bytes()));
+    let after = after
+        .transpose()
+        .map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?;
     let (entries, next) = node.metadata().page(after).await?;
-    Ok(axum::Json(MetaPage { records: all(entries), next: next.map(|key| data_encoding::HEXLOWER.encode(&key)) }))
+    Ok(axum::Json(MetaPage {
+        records: all(entries),
+        next: next.map(|key| data_encoding::HEXLOWER.encode(&key)),
+    }))
 }
 
 /// How many records this node has.
 pub async fn stats(State(node): State<Node>) -> Reply<MetaStats> {
     let totals = node.metadata().totals().await?;
     let digest = data_encoding::HEXLOWER.encode(&totals.digest);
-    Ok(axum::Json(MetaStats { records: totals.records, removed: totals.removed, digest }))
+    Ok(axum::Json(MetaStats {
+        records: totals.records,
+        removed: totals.removed,
+        digest,
+    }))
 }
 
 /// Compares the records with other members now.
 pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     let (members, new) = node.metadata().sync().await?;
     if members == 0 && !node.online()?.cluster.is_only_member() {
-        let why =
-            "no other member was reached, so no records were compared; 'ipfs-kit swarm peers' shows the connections";
+        let why = "no other member was reached, so no records were compared; 'ipfs-kit swarm peers' shows the connections";
         return Err(HttpError::new(Kind::Offline, why));
     }
     Ok(axum::Json(MetaSynced { members, new }))
@@ -351,21 +451,37 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
     let mut locations: Vec<MetaLocation> = Vec::new();
     let mut add = |peer: String, source: &str| {
         if !locations.iter().any(|known| known.peer == peer) {
-            locations.push(MetaLocation { peer, source: source.into() });
+            locations.push(MetaLocation {
+                peer,
+                source: source.into(),
+            });
         }
     };
     if node.content().offline().holds(&cid).await? {
         add(node.peer_id().to_string(), "here");
-        node.tiering().locations(cid).await.into_iter().for_each(|url| add(url, "s3"));
+        node.tiering()
+            .locations(cid)
+            .await
+            .into_iter()
+            .for_each(|url| add(url, "s3"));
     }
     // Without a cluster, or a leader, the providers are left.
     if let Ok(Some(status)) = online.cluster.pin_status(cid).await {
-        let pinned = status.replicas.into_iter().filter(|copy| copy.state == "pinned");
+        let pinned = status
+            .replicas
+            .into_iter()
+            .filter(|copy| copy.state == "pinned");
         pinned.for_each(|copy| add(copy.peer.to_string(), "cluster"));
     }
     let services = Box::pin(crate::pinning::remote::holders(node.repo().dir(), cid)).await;
-    services.into_iter().for_each(|service| add(service, "remote"));
-    let mut providers = online.net.dht().find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS).await;
+    services
+        .into_iter()
+        .for_each(|service| add(service, "remote"));
+    let mut providers = online
+        .net
+        .dht()
+        .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
+        .await;
     let searching = async {
         while let Some(record) = providers.recv().await {
             add(record.peer.to_string(), "provider");
@@ -373,9 +489,20 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
     };
     // The providers found until then are the answer.
     let _ = tokio::time::timeout(params.timeout()?.unwrap_or(SEARCH), searching).await;
-    let records = node.metadata().get(cid).await?.into_iter().filter_map(|entry| entry.record);
+    let records = node
+        .metadata()
+        .get(cid)
+        .await?
+        .into_iter()
+        .filter_map(|entry| entry.record);
     // This node knows better than a record whether it has a copy.
     let me = node.peer_id().to_string();
-    records.flat_map(|record| record.locations).filter(|at| *at != me).for_each(|at| add(at, "record"));
-    Ok(axum::Json(MetaLocations { cid: cid.to_string(), locations }))
+    records
+        .flat_map(|record| record.locations)
+        .filter(|at| *at != me)
+        .for_each(|at| add(at, "record"));
+    Ok(axum::Json(MetaLocations {
+        cid: cid.to_string(),
+        locations,
+    }))
 }

@@ -77,9 +77,10 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
         let (head, body) = request.into_parts();
         let read = bytes::Bytes::from_request(Request::from_parts(head.clone(), body), state).await;
         let body = read.map_err(|error| match error.status() {
-            axum::http::StatusCode::PAYLOAD_TOO_LARGE => {
-                HttpError::invalid(format!("{}; send fewer items in each request", error.body_text()))
-            }
+            axum::http::StatusCode::PAYLOAD_TOO_LARGE => HttpError::invalid(format!(
+                "{}; send fewer items in each request",
+                error.body_text()
+            )),
             _ => HttpError::invalid(error.body_text()),
         })?;
 

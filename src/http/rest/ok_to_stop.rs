@@ -29,14 +29,26 @@ pub(crate) struct OkToStopReply {
 }
 
 pub(super) fn row() -> Route {
-    Route::post("/api/v1/cluster/ok-to-stop", Scope::Read, "Check that members can be stopped", check)
-        .note("Changes nothing. The status is 200 also if `ok` is false.")
+    Route::post(
+        "/api/v1/cluster/ok-to-stop",
+        Scope::Read,
+        "Check that members can be stopped",
+        check,
+    )
+    .note("Changes nothing. The status is 200 also if `ok` is false.")
 }
 
 async fn check(
     State(node): State<Node>,
     Json(request): Json<OkToStopRequest>,
 ) -> Result<axum::Json<OkToStopReply>, HttpError> {
-    let reasons = node.online()?.cluster.objections_to_stop(&request.members, request.destroy).await?;
-    Ok(axum::Json(OkToStopReply { ok: reasons.is_empty(), reasons }))
+    let reasons = node
+        .online()?
+        .cluster
+        .objections_to_stop(&request.members, request.destroy)
+        .await?;
+    Ok(axum::Json(OkToStopReply {
+        ok: reasons.is_empty(),
+        reasons,
+    }))
 }

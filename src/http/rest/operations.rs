@@ -45,7 +45,10 @@ pub async fn metrics(State(node): State<Node>) -> Result<Response, HttpError> {
 }
 
 /// `text`, and then the metrics of the node's services.
-pub(in crate::http) async fn metrics_after(mut text: String, node: Node) -> Result<Response, HttpError> {
+pub(in crate::http) async fn metrics_after(
+    mut text: String,
+    node: Node,
+) -> Result<Response, HttpError> {
     text += &super::tier::metrics(&node).await;
     let blocks = node.repo().blocks().stat();
     let mut number = |name: &str, help: &str, kind: &str, value: u64| {
@@ -56,25 +59,102 @@ pub(in crate::http) async fn metrics_after(mut text: String, node: Node) -> Resu
         );
     };
     number("blocks", "Blocks stored.", "gauge", blocks.blocks);
-    number("block_bytes", "Bytes of the blocks stored.", "gauge", blocks.bytes);
+    number(
+        "block_bytes",
+        "Bytes of the blocks stored.",
+        "gauge",
+        blocks.bytes,
+    );
     let cache = node.repo().blocks().cache_stat();
-    number("cache_hits", "Small blocks found in memory.", "counter", cache.hits);
-    number("cache_misses", "Small blocks read from the disk or the page cache.", "counter", cache.misses);
-    number("cache_blocks", "Blocks kept in memory.", "gauge", cache.entries);
-    number("cache_bytes", "Memory of the blocks kept in memory.", "gauge", cache.bytes);
-    number("cache_capacity_bytes", "Limit for the memory of blocks.", "gauge", cache.capacity);
-    number("cache_recent_bytes", "Part of the limit for blocks that were read once.", "gauge", cache.recent_bytes);
-    let Ok(online) = node.online() else { return Ok(openmetrics(text + "# EOF\n")) };
+    number(
+        "cache_hits",
+        "Small blocks found in memory.",
+        "counter",
+        cache.hits,
+    );
+    number(
+        "cache_misses",
+        "Small blocks read from the disk or the page cache.",
+        "counter",
+        cache.misses,
+    );
+    number(
+        "cache_blocks",
+        "Blocks kept in memory.",
+        "gauge",
+        cache.entries,
+    );
+    number(
+        "cache_bytes",
+        "Memory of the blocks kept in memory.",
+        "gauge",
+        cache.bytes,
+    );
+    number(
+        "cache_capacity_bytes",
+        "Limit for the memory of blocks.",
+        "gauge",
+        cache.capacity,
+    );
+    number(
+        "cache_recent_bytes",
+        "Part of the limit for blocks that were read once.",
+        "gauge",
+        cache.recent_bytes,
+    );
+    let Ok(online) = node.online() else {
+        return Ok(openmetrics(text + "# EOF\n"));
+    };
     online.cluster.measure_leader().await;
-    number("peers", "Peers connected.", "gauge", online.net.peers().connected().len() as u64);
-    number("dht_peers", "Peers in the DHT's routing table.", "gauge", online.net.dht().routing_table_size() as u64);
+    number(
+        "peers",
+        "Peers connected.",
+        "gauge",
+        online.net.peers().connected().len() as u64,
+    );
+    number(
+        "dht_peers",
+        "Peers in the DHT's routing table.",
+        "gauge",
+        online.net.dht().routing_table_size() as u64,
+    );
     let stat = online.exchange.stat();
-    number("bitswap_blocks_received", "Wanted blocks received.", "counter", stat.blocks_received);
-    number("bitswap_bytes_received", "Bytes of wanted blocks received.", "counter", stat.bytes_received);
-    number("bitswap_duplicate_blocks", "Blocks received again.", "counter", stat.duplicate_blocks);
-    number("bitswap_unasked_blocks", "Blocks never asked for, dropped.", "counter", stat.unasked_blocks);
-    number("bitswap_blocks_sent", "Blocks sent.", "counter", stat.blocks_sent);
-    number("bitswap_bytes_sent", "Bytes of blocks sent.", "counter", stat.bytes_sent);
+    number(
+        "bitswap_blocks_received",
+        "Wanted blocks received.",
+        "counter",
+        stat.blocks_received,
+    );
+    number(
+        "bitswap_bytes_received",
+        "Bytes of wanted blocks received.",
+        "counter",
+        stat.bytes_received,
+    );
+    number(
+        "bitswap_duplicate_blocks",
+        "Blocks received again.",
+        "counter",
+        stat.duplicate_blocks,
+    );
+    number(
+        "bitswap_unasked_blocks",
+        "Blocks never asked for, dropped.",
+        "counter",
+        stat.unasked_blocks,
+    );
+    number(
+        "bitswap_blocks_sent",
+        "Blocks sent.",
+        "counter",
+        stat.blocks_sent,
+    );
+    number(
+        "bitswap_bytes_sent",
+        "Bytes of blocks sent.",
+        "counter",
+        stat.bytes_sent,
+    );
     number("bitswap_wants", "Blocks wanted now.", "gauge", stat.wants);
     let registry = online.net.metrics();
     let registry = registry.lock().unwrap_or_else(|e| e.into_inner());
@@ -85,5 +165,12 @@ pub(in crate::http) async fn metrics_after(mut text: String, node: Node) -> Resu
 }
 
 fn openmetrics(text: String) -> Response {
-    ([(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        )],
+        text,
+    )
+        .into_response()
 }

@@ -40,7 +40,11 @@ pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, H
     let one = |(peer, score): (PeerId, crate::routing::Score)| PeerScore {
         id: peer.to_string(),
         score: (score.value * 1000.0).round() / 1000.0,
-        reasons: http.describe(&peer).into_iter().chain(score.reasons(now)).collect(),
+        reasons: http
+            .describe(&peer)
+            .into_iter()
+            .chain(score.reasons(now))
+            .collect(),
     };
     Ok(Reply(scores.map(one).collect()))
 }
@@ -68,8 +72,14 @@ pub struct ResourceReply {
 /// Lists what the swarm uses of its limits.
 pub async fn resources(State(node): State<Node>) -> Result<Reply<ResourcesReply>, HttpError> {
     let resources = node.online()?.net.resources().into_iter();
-    let one = |Resource { name, used, limit }| ResourceReply { name: name.into(), used, limit };
-    Ok(Reply(ResourcesReply { resources: resources.map(one).collect() }))
+    let one = |Resource { name, used, limit }| ResourceReply {
+        name: name.into(),
+        used,
+        limit,
+    };
+    Ok(Reply(ResourcesReply {
+        resources: resources.map(one).collect(),
+    }))
 }
 
 /// A peer to ban, or not any more.
@@ -98,12 +108,17 @@ fn peer(text: &str) -> Result<PeerId, HttpError> {
 fn not_saved(error: StoreError) -> HttpError {
     HttpError::new(
         error.kind(),
-        format!("the change holds only until the daemon stops, because it cannot be saved: {error}"),
+        format!(
+            "the change holds only until the daemon stops, because it cannot be saved: {error}"
+        ),
     )
 }
 
 /// Bans a peer: it may not connect, and gets no requests.
-pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
+pub async fn ban(
+    State(node): State<Node>,
+    Json(request): Json<BanRequest>,
+) -> Result<Reply<BanReply>, HttpError> {
     let peer = peer(&super::member_names::id_of(&node, &request.peer).await?)?;
     if peer == node.peer_id() {
         return Err(HttpError::invalid("this is the node's own ID"));
@@ -112,14 +127,23 @@ pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> R
     let routing = &node.online()?.routing;
     routing.ban(peer, Duration::from_secs(seconds));
     routing.sync().await.map_err(not_saved)?;
-    Ok(Reply(BanReply { id: peer.to_string(), banned: true }))
+    Ok(Reply(BanReply {
+        id: peer.to_string(),
+        banned: true,
+    }))
 }
 
 /// Ends a ban, whatever its reason.
-pub async fn unban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
+pub async fn unban(
+    State(node): State<Node>,
+    Json(request): Json<BanRequest>,
+) -> Result<Reply<BanReply>, HttpError> {
     let peer = peer(&super::member_names::id_of(&node, &request.peer).await?)?;
     let routing = &node.online()?.routing;
     routing.unban(&peer);
     routing.sync().await.map_err(not_saved)?;
-    Ok(Reply(BanReply { id: peer.to_string(), banned: false }))
+    Ok(Reply(BanReply {
+        id: peer.to_string(),
+        banned: false,
+    }))
 }

@@ -19,7 +19,10 @@ use crate::{
     base::{Cid, Kind, cid, time},
     cluster::{
         Cluster, ClusterError,
-        catalog::{Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, Owner, PinQuery, REQUESTS, USER},
+        catalog::{
+            Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, Owner, PinQuery, REQUESTS,
+            USER,
+        },
         holds::ExpiringPin,
         replication::Pool,
     },
@@ -99,10 +102,20 @@ pub(crate) struct ImportedPin {
 impl ImportedPin {
     pub fn checked(&self) -> Result<(Option<Pool>, Entry), HttpError> {
         let (name, labels, expires_ms) = (self.name.clone(), self.labels.clone(), self.expires_ms);
-        let entry = Entry { name, labels, expires_ms, ..Entry::new(USER, cid::parse(&self.cid)?) };
+        let entry = Entry {
+            name,
+            labels,
+            expires_ms,
+            ..Entry::new(USER, cid::parse(&self.cid)?)
+        };
         entry.check().map_err(HttpError::invalid)?;
-        let pool = PinsRequest { cids: Vec::new(), copies: self.copies, min_copies: self.min_copies, max_copies: None }
-            .pool()?;
+        let pool = PinsRequest {
+            cids: Vec::new(),
+            copies: self.copies,
+            min_copies: self.min_copies,
+            max_copies: None,
+        }
+        .pool()?;
         Ok((self.copies.map(|_| pool), entry))
     }
 }
@@ -132,7 +145,15 @@ pub(crate) struct EntryReply {
 impl From<Entry> for EntryReply {
     fn from(entry: Entry) -> Self {
         let replaces = entry.replaced_roots().last().map(|root| root.to_string());
-        let Entry { id, cid, created_ms, name, labels, expires_ms, .. } = entry;
+        let Entry {
+            id,
+            cid,
+            created_ms,
+            name,
+            labels,
+            expires_ms,
+            ..
+        } = entry;
         let (follows, owner) = match id.owner.as_str() {
             USER => (None, None),
             FOLLOWED => (Some(id.key), None),
@@ -165,13 +186,24 @@ pub(crate) struct ClusterPin {
 }
 
 impl From<ListedPin> for ClusterPin {
-    fn from(ListedPin { entry, complete, target }: ListedPin) -> Self {
+    fn from(
+        ListedPin {
+            entry,
+            complete,
+            target,
+        }: ListedPin,
+    ) -> Self {
         let state = match complete {
             0 => "unavailable",
             _ if complete < target as usize => "under-replicated",
             _ => "pinned",
         };
-        ClusterPin { entry: entry.into(), complete: Some(complete), target: Some(target), state: Some(state.into()) }
+        ClusterPin {
+            entry: entry.into(),
+            complete: Some(complete),
+            target: Some(target),
+            state: Some(state.into()),
+        }
     }
 }
 
@@ -190,7 +222,9 @@ fn changed(cids: Vec<String>) -> Reply<ClusterPinsReply> {
 
 /// A version without its hold would stay listed and lose its files.
 fn refuse_versions(owner: &Owner) -> Result<(), HttpError> {
-    let Owner::Versions(name) = owner else { return Ok(()) };
+    let Owner::Versions(name) = owner else {
+        return Ok(());
+    };
     let command = name.replacen(':', " rm ", 1);
     Err(HttpError::invalid(format!(
         "the pins of '{owner}' belong to versions; remove one with 'ipfs-kit {command}@VERSION'"
@@ -200,31 +234,55 @@ fn refuse_versions(owner: &Owner) -> Result<(), HttpError> {
 fn owner(given: Option<&str>) -> Result<&str, HttpError> {
     refuse_versions(&Owner::parse(given.unwrap_or(USER)))?;
     match given {
-        Some(owner) if [USER, FOLLOWED].contains(&owner) || owner.starts_with(REQUESTS) => Err(HttpError::invalid(
-            format!("an owner is not empty, not '{FOLLOWED}', and does not begin with '{REQUESTS}'"),
-        )),
+        Some(owner) if [USER, FOLLOWED].contains(&owner) || owner.starts_with(REQUESTS) => {
+            Err(HttpError::invalid(format!(
+                "an owner is not empty, not '{FOLLOWED}', and does not begin with '{REQUESTS}'"
+            )))
+        }
         _ => Ok(given.unwrap_or(USER)),
     }
 }
 
 /// Reads `KEY=VALUE`.
 pub(crate) fn label(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("write a label as KEY=VALUE")?;
+    let (key, value) = text
+        .split_once('=')
+        .filter(|(key, _)| !key.is_empty())
+        .ok_or("write a label as KEY=VALUE")?;
     Ok((key.into(), value.into()))
 }
 
-pub(super) async fn add(State(node): State<Node>, Json(request): Json<AddRequest>) -> Reply<ClusterPinsReply> {
-    let AddRequest { pins, name, labels, expire_in, owner: given, follow } = request;
-    let (owner, labels, follow) = (owner(given.as_deref())?, labels.unwrap_or_default(), follow == Some(true));
+pub(super) async fn add(
+    State(node): State<Node>,
+    Json(request): Json<AddRequest>,
+) -> Reply<ClusterPinsReply> {
+    let AddRequest {
+        pins,
+        name,
+        labels,
+        expire_in,
+        owner: given,
+        follow,
+    } = request;
+    let (owner, labels, follow) = (
+        owner(given.as_deref())?,
+        labels.unwrap_or_default(),
+        follow == Some(true),
+    );
     if name.is_none() && labels.is_empty() && expire_in.is_none() && owner == USER && !follow {
         return cluster_pins::add(State(node), Json(pins)).await;
     }
     if follow && owner != USER {
         return Err(HttpError::invalid("a pin that follows a name has no owner"));
     }
-    let (cluster, life) = (&node.online()?.cluster, expire_in.as_deref().map(duration::parse).transpose()?);
+    let (cluster, life) = (
+        &node.online()?.cluster,
+        expire_in.as_deref().map(duration::parse).transpose()?,
+    );
     if life.is_some_and(|life| life.is_zero() || life > MAX_LIFE) {
-        return Err(HttpError::invalid("a pin expires in more than 0 seconds and at most 100 years"));
+        return Err(HttpError::invalid(
+            "a pin expires in more than 0 seconds and at most 100 years",
+        ));
     }
     let (pool, expires_ms) = (pins.pool()?, life.map(|life| cluster.time_in(life)));
     let mut entries = Vec::new();
@@ -233,16 +291,35 @@ pub(super) async fn add(State(node): State<Node>, Json(request): Json<AddRequest
             true => Box::pin(node.pinning()?.following(text)).await?,
             false => Entry::new(owner, cid::parse(text)?),
         };
-        entries.push(Entry { name: name.clone(), labels: labels.clone(), expires_ms, ..entry });
+        entries.push(Entry {
+            name: name.clone(),
+            labels: labels.clone(),
+            expires_ms,
+            ..entry
+        });
     }
-    let cids = if follow { entries.iter().map(|entry| entry.cid.to_string()).collect() } else { pins.cids };
+    let cids = if follow {
+        entries.iter().map(|entry| entry.cid.to_string()).collect()
+    } else {
+        pins.cids
+    };
 
     let ids = Vec::from_iter(entries.iter().map(|entry| entry.id.clone()));
-    let expiring = if life.is_none() { cluster.expiring_pins(&ids).await? } else { Vec::new() };
-    cluster.put_entries(entries, pins.copies.map(|_| pool)).await?;
+    let expiring = if life.is_none() {
+        cluster.expiring_pins(&ids).await?
+    } else {
+        Vec::new()
+    };
+    cluster
+        .put_entries(entries, pins.copies.map(|_| pool))
+        .await?;
 
     let notes = ended_expiries(cluster, &ids, expiring).await?;
-    Ok(axum::Json(ClusterPinsReply { cids, next: None, notes }))
+    Ok(axum::Json(ClusterPinsReply {
+        cids,
+        next: None,
+        notes,
+    }))
 }
 
 /// A note for each of the pins that were `expiring` before an add, and are not after it.
@@ -252,11 +329,19 @@ async fn ended_expiries(
     mut expiring: Vec<ExpiringPin>,
 ) -> Result<Vec<String>, HttpError> {
     if !expiring.is_empty() {
-        let remaining = BTreeSet::from_iter(cluster.expiring_pins(ids).await?.into_iter().map(|pin| pin.id));
+        let remaining = BTreeSet::from_iter(
+            cluster
+                .expiring_pins(ids)
+                .await?
+                .into_iter()
+                .map(|pin| pin.id),
+        );
         expiring.retain(|pin| !remaining.contains(&pin.id));
     }
 
-    let note = |ExpiringPin { cid, expires_ms, .. }| {
+    let note = |ExpiringPin {
+                    cid, expires_ms, ..
+                }| {
         format!(
             "the pin of {cid} was to expire at {} and now stays; --expire-in sets an expiry again",
             time::utc(expires_ms)
@@ -265,17 +350,33 @@ async fn ended_expiries(
     Ok(expiring.into_iter().map(note).collect())
 }
 
-pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ClusterPinsReply> {
+pub(super) async fn remove(
+    State(node): State<Node>,
+    Json(request): Json<RemoveRequest>,
+) -> Reply<ClusterPinsReply> {
     let (cluster, all) = (&node.online()?.cluster, request.all == Some(true));
-    let (paths, roots): (Vec<&String>, Vec<_>) = request.pins.cids.iter().partition(|text| ContentPath::is_named(text));
-    let roots: Vec<Cid> = roots.into_iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
-    if request.owner.as_deref() == Some(USER) || all && (request.owner.is_none() || !request.pins.cids.is_empty()) {
-        return Err(HttpError::invalid("an owner is not empty; 'all' needs one, and takes no CIDs"));
+    let (paths, roots): (Vec<&String>, Vec<_>) = request
+        .pins
+        .cids
+        .iter()
+        .partition(|text| ContentPath::is_named(text));
+    let roots: Vec<Cid> = roots
+        .into_iter()
+        .map(|text| cid::parse(text))
+        .collect::<Result<_, _>>()?;
+    if request.owner.as_deref() == Some(USER)
+        || all && (request.owner.is_none() || !request.pins.cids.is_empty())
+    {
+        return Err(HttpError::invalid(
+            "an owner is not empty; 'all' needs one, and takes no CIDs",
+        ));
     }
 
     let owner = Owner::parse(request.owner.as_deref().unwrap_or(USER));
     refuse_versions(&owner)?;
-    if request.name.is_some() && (all || !paths.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_))) {
+    if request.name.is_some()
+        && (all || !paths.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_)))
+    {
         return Err(HttpError::invalid(
             "'name' chooses among the pins of a CID; it cannot be used with 'all', followed names or pin requests",
         ));
@@ -286,35 +387,73 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
         && let Owner::Named(pattern) | Owner::Requests(pattern) = &owner
         && pattern.ends_with('*')
     {
-        let filter = Filter { owner: Some(format!("{owner}*")), ..Filter::default() };
-        if cluster.list_pins(PinQuery { filter, limit: Some(1), ..PinQuery::default() }).await?.pins.is_empty() {
-            return Err(HttpError::invalid(format!("no pin has the owner '{owner}'; a removal takes no pattern")));
+        let filter = Filter {
+            owner: Some(format!("{owner}*")),
+            ..Filter::default()
+        };
+        if cluster
+            .list_pins(PinQuery {
+                filter,
+                limit: Some(1),
+                ..PinQuery::default()
+            })
+            .await?
+            .pins
+            .is_empty()
+        {
+            return Err(HttpError::invalid(format!(
+                "no pin has the owner '{owner}'; a removal takes no pattern"
+            )));
         }
     }
 
     for path in paths {
         let id = EntryId::new(FOLLOWED, ContentPath::parse(path)?);
         if cluster.entry(id.clone()).await?.is_none() {
-            return Err(HttpError::new(Kind::NotFound, format!("no pin follows {}", id.key)));
+            return Err(HttpError::new(
+                Kind::NotFound,
+                format!("no pin follows {}", id.key),
+            ));
         }
         cluster.change_catalog(Change::Remove(vec![id])).await?;
     }
     match &request.name {
         Some(name) => cluster.release_named(&owner, roots, name).await?,
         None if owner == Owner::User => cluster.pin_remove(roots).await?,
-        None => cluster.release_pins(&owner, (!all).then_some(roots)).await?,
+        None => {
+            cluster
+                .release_pins(&owner, (!all).then_some(roots))
+                .await?
+        }
     }
     changed(request.pins.cids)
 }
 
-pub(super) async fn update(State(node): State<Node>, Json(request): Json<UpdateRequest>) -> Reply<ClusterPinsReply> {
-    let (owner, from, to) =
-        (owner(request.owner.as_deref())?.into(), cid::parse(&request.from)?, cid::parse(&request.to)?);
-    node.online()?.cluster.change_catalog(Change::Update { owner, from, to, name: request.name }).await?;
+pub(super) async fn update(
+    State(node): State<Node>,
+    Json(request): Json<UpdateRequest>,
+) -> Reply<ClusterPinsReply> {
+    let (owner, from, to) = (
+        owner(request.owner.as_deref())?.into(),
+        cid::parse(&request.from)?,
+        cid::parse(&request.to)?,
+    );
+    node.online()?
+        .cluster
+        .change_catalog(Change::Update {
+            owner,
+            from,
+            to,
+            name: request.name,
+        })
+        .await?;
     changed(vec![request.to])
 }
 
-pub(super) async fn import(State(node): State<Node>, Json(request): Json<ImportRequest>) -> Reply<ClusterPinsReply> {
+pub(super) async fn import(
+    State(node): State<Node>,
+    Json(request): Json<ImportRequest>,
+) -> Reply<ClusterPinsReply> {
     let mut pools: BTreeMap<Option<Pool>, Vec<Entry>> = BTreeMap::new();
     for pin in &request.pins {
         let (pool, entry) = pin.checked()?;
@@ -328,27 +467,54 @@ pub(super) async fn import(State(node): State<Node>, Json(request): Json<ImportR
 
 pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinPage> {
     let (cluster, limit) = (&node.online()?.cluster, params.number("limit")?);
-    let within = params.text("expires_within").map(duration::parse).transpose()?;
+    let within = params
+        .text("expires_within")
+        .map(duration::parse)
+        .transpose()?;
     let filter = Filter {
         name: params.text("name").map(str::to_owned),
-        labels: params.texts("label").map(label).collect::<Result<_, _>>().map_err(HttpError::invalid)?,
+        labels: params
+            .texts("label")
+            .map(label)
+            .collect::<Result<_, _>>()
+            .map_err(HttpError::invalid)?,
         owner: params.text("owner").map(str::to_owned),
         expires_before_ms: within.map(|span| cluster.time_in(span)),
     };
     let is_filtered = filter != Filter::default();
     if is_filtered || limit.is_some() || params.flag("details")? == Some(true) {
-        let after = params.text("after").map(|text| HEXLOWER.decode(text.as_bytes())).transpose();
-        let after = after.map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?.map(Into::into);
-        match cluster.list_pins(PinQuery { filter, state: cluster_pins::state(&params)?, after, limit }).await {
+        let after = params
+            .text("after")
+            .map(|text| HEXLOWER.decode(text.as_bytes()))
+            .transpose();
+        let after = after
+            .map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?
+            .map(Into::into);
+        match cluster
+            .list_pins(PinQuery {
+                filter,
+                state: cluster_pins::state(&params)?,
+                after,
+                limit,
+            })
+            .await
+        {
             Ok(list) => {
                 let pins = Vec::from_iter(list.pins.into_iter().map(ClusterPin::from));
                 let cids = pins.iter().map(|pin| pin.entry.cid.clone()).collect();
-                let roots = ClusterPinsReply::new(cids, list.next.map(|next| HEXLOWER.encode(&next)));
-                return Ok(axum::Json(ClusterPinPage { roots, pins: Some(pins) }));
+                let roots =
+                    ClusterPinsReply::new(cids, list.next.map(|next| HEXLOWER.encode(&next)));
+                return Ok(axum::Json(ClusterPinPage {
+                    roots,
+                    pins: Some(pins),
+                }));
             }
             Err(ClusterError::Outdated { .. }) if !is_filtered => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(axum::Json(ClusterPinPage { roots: cluster_pins::list(State(node), params).await?.0, pins: None }))
+    Ok(axum::Json(ClusterPinPage {
+        roots: cluster_pins::list(State(node), params).await?.0,
+        pins: None,
+    }))
 }

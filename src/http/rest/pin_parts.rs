@@ -37,13 +37,27 @@ pub(crate) struct PathAtRisk {
 
 impl PartsReply {
     pub(super) fn without_paths(summary: &PartsSummary) -> Self {
-        let PartsSummary { total, members, lacking, .. } = *summary;
-        PartsReply { total, members, lacking, at_risk: Vec::new(), more_at_risk: lacking > 0 }
+        let PartsSummary {
+            total,
+            members,
+            lacking,
+            ..
+        } = *summary;
+        PartsReply {
+            total,
+            members,
+            lacking,
+            at_risk: Vec::new(),
+            more_at_risk: lacking > 0,
+        }
     }
 
     pub(super) async fn with_paths(content: &Content, root: Cid, summary: &PartsSummary) -> Self {
         let content = content.with_timeout(BLOCK_TIMEOUT);
-        let lookups = summary.at_risk.iter().map(|part| content.paths_in_part(root, &part.route, &part.holders));
+        let lookups = summary
+            .at_risk
+            .iter()
+            .map(|part| content.paths_in_part(root, &part.route, &part.holders));
         let found = join_all(lookups).await;
 
         // The weakest parts come first.
@@ -54,12 +68,19 @@ impl PartsReply {
             }
         }
 
-        let mut at_risk: Vec<_> =
-            copies_by_path.into_iter().map(|(path, copies)| PathAtRisk { path, copies }).collect();
+        let mut at_risk: Vec<_> = copies_by_path
+            .into_iter()
+            .map(|(path, copies)| PathAtRisk { path, copies })
+            .collect();
         at_risk.sort_by_key(|path| path.copies);
 
-        let more_at_risk = at_risk.len() > MAX_PATHS || summary.lacking > summary.at_risk.len() as u64;
+        let more_at_risk =
+            at_risk.len() > MAX_PATHS || summary.lacking > summary.at_risk.len() as u64;
         at_risk.truncate(MAX_PATHS);
-        PartsReply { at_risk, more_at_risk, ..PartsReply::without_paths(summary) }
+        PartsReply {
+            at_risk,
+            more_at_risk,
+            ..PartsReply::without_paths(summary)
+        }
     }
 }

@@ -16,10 +16,25 @@ use crate::{
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get("/api/v1/plugins", Scope::Read, "List the plugins", list),
-        Route::post("/api/v1/plugins/enable", Scope::Admin, "Start a plugin", enable),
-        Route::post("/api/v1/plugins/disable", Scope::Admin, "Stop a plugin", disable),
-        Route::post("/api/v1/plugins/call", Scope::Write, "Call a method of a plugin", call)
-            .note("The caller needs all scopes of the plugin too."),
+        Route::post(
+            "/api/v1/plugins/enable",
+            Scope::Admin,
+            "Start a plugin",
+            enable,
+        ),
+        Route::post(
+            "/api/v1/plugins/disable",
+            Scope::Admin,
+            "Stop a plugin",
+            disable,
+        ),
+        Route::post(
+            "/api/v1/plugins/call",
+            Scope::Write,
+            "Call a method of a plugin",
+            call,
+        )
+        .note("The caller needs all scopes of the plugin too."),
     ]
 }
 
@@ -49,24 +64,45 @@ fn plugins(node: &Node) -> &Plugins {
 }
 
 async fn list(State(node): State<Node>) -> axum::Json<PluginList> {
-    axum::Json(PluginList { plugins: plugins(&node).list() })
+    axum::Json(PluginList {
+        plugins: plugins(&node).list(),
+    })
 }
 
 async fn enable(State(node): State<Node>, Json(request): Json<PluginName>) -> Reply<PluginStatus> {
-    Ok(axum::Json(plugins(&node).set_enabled(&request.name, true).await?))
+    Ok(axum::Json(
+        plugins(&node).set_enabled(&request.name, true).await?,
+    ))
 }
 
 async fn disable(State(node): State<Node>, Json(request): Json<PluginName>) -> Reply<PluginStatus> {
-    Ok(axum::Json(plugins(&node).set_enabled(&request.name, false).await?))
+    Ok(axum::Json(
+        plugins(&node).set_enabled(&request.name, false).await?,
+    ))
 }
 
-async fn call(State(node): State<Node>, caller: Caller, Json(request): Json<PluginCall>) -> Reply<PluginResult> {
+async fn call(
+    State(node): State<Node>,
+    caller: Caller,
+    Json(request): Json<PluginCall>,
+) -> Reply<PluginResult> {
     // A plugin must not lend its rights to a caller that lacks them.
-    let plugin = plugins(&node).list().into_iter().find(|plugin| plugin.name == request.name);
+    let plugin = plugins(&node)
+        .list()
+        .into_iter()
+        .find(|plugin| plugin.name == request.name);
     let scopes = plugin.map(|plugin| plugin.scopes).unwrap_or_default();
-    if let Some(scope) = scopes.iter().find(|scope| scope.parse().is_ok_and(|scope| !caller.has(scope))) {
-        let why = format!("the plugin {} has the scope {scope}, so its callers need it too", request.name);
+    if let Some(scope) = scopes
+        .iter()
+        .find(|scope| scope.parse().is_ok_and(|scope| !caller.has(scope)))
+    {
+        let why = format!(
+            "the plugin {} has the scope {scope}, so its callers need it too",
+            request.name
+        );
         return Err(HttpError::new(Kind::Denied, why));
     }
-    Ok(axum::Json(PluginResult { result: plugins(&node).call(request).await? }))
+    Ok(axum::Json(PluginResult {
+        result: plugins(&node).call(request).await?,
+    }))
 }

@@ -26,7 +26,9 @@ pub(super) async fn init(
     State(node): State<Node>,
     Json(options): Json<InitOptions>,
 ) -> Result<axum::Json<StatusReply>, HttpError> {
-    let request = InitRequest { timing: options.timing };
+    let request = InitRequest {
+        timing: options.timing,
+    };
     if options.private == Some(true) {
         // A refused request must leave the node as it was.
         cluster::timing_of(&request)?;
@@ -44,25 +46,41 @@ pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
              the setting cluster.private: false.",
             None,
         ),
-        (Privacy::Private, true) => ("This node gives content and the cluster's topics to members only.", None),
+        (Privacy::Private, true) => (
+            "This node gives content and the cluster's topics to members only.",
+            None,
+        ),
         (Privacy::Topics, true) => (
             "Only members hear the cluster's topics. Any peer that knows a CID can read its content.",
-            cluster.outdated_members().first().map(|peer| format!("Upgrade {peer}, which passes the topics on.")),
+            cluster
+                .outdated_members()
+                .first()
+                .map(|peer| format!("Upgrade {peer}, which passes the topics on.")),
         ),
         (Privacy::Open, true) => (
             "Any connected peer can hear the cluster's file names, CIDs and task parameters, and read the content.",
-            Some("On a master, run: ipfs-kit cluster config propose cluster.private_topics true".into()),
+            Some(
+                "On a master, run: ipfs-kit cluster config propose cluster.private_topics true"
+                    .into(),
+            ),
         ),
     };
 
     let mut findings = vec![finding("privacy", found, advice)];
     if cluster.awaits_roster() {
-        let found =
-            "No leader has named the members since this node started, so it takes all but masters for outsiders.";
-        findings.push(finding("privacy", found, Some("Start a majority of the masters.".into())));
+        let found = "No leader has named the members since this node started, so it takes all but masters for outsiders.";
+        findings.push(finding(
+            "privacy",
+            found,
+            Some("Start a majority of the masters.".into()),
+        ));
     }
     for warning in cluster.privacy_warnings() {
-        findings.push(finding("privacy", "The privacy is incomplete.", Some(format!("The cause: {warning}."))));
+        findings.push(finding(
+            "privacy",
+            "The privacy is incomplete.",
+            Some(format!("The cause: {warning}.")),
+        ));
     }
     findings
 }

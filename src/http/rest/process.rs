@@ -100,30 +100,76 @@ struct Concurrency {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/status", Scope::Read, "Show the daemon at a glance", status).note("As `status`."),
-        Route::get("/workers", Scope::Read, "List the workers of the API", workers),
-        Route::get("/performance", Scope::Read, "Show request statistics and load", performance),
-        Route::get("/api/stats", Scope::Read, "The same as /performance", performance),
-        Route::post("/api/v0/shutdown", Scope::Admin, "Stop the daemon", shutdown)
-            .note("As SIGTERM; it answers at once, and later requests are refused."),
+        Route::get(
+            "/status",
+            Scope::Read,
+            "Show the daemon at a glance",
+            status,
+        )
+        .note("As `status`."),
+        Route::get(
+            "/workers",
+            Scope::Read,
+            "List the workers of the API",
+            workers,
+        ),
+        Route::get(
+            "/performance",
+            Scope::Read,
+            "Show request statistics and load",
+            performance,
+        ),
+        Route::get(
+            "/api/stats",
+            Scope::Read,
+            "The same as /performance",
+            performance,
+        ),
+        Route::post(
+            "/api/v0/shutdown",
+            Scope::Admin,
+            "Stop the daemon",
+            shutdown,
+        )
+        .note("As SIGTERM; it answers at once, and later requests are refused."),
     ]
 }
 
 fn process(daemon: Option<&Daemon>) -> Process {
-    let (worker_id, workers) = daemon.map_or((0, 1), |daemon| (daemon.worker, daemon.serving.worker_count()));
-    Process { pid: std::process::id(), worker_id, workers, multiprocess_mode: workers > 1 }
+    let (worker_id, workers) = daemon.map_or((0, 1), |daemon| {
+        (daemon.worker, daemon.serving.worker_count())
+    });
+    Process {
+        pid: std::process::id(),
+        worker_id,
+        workers,
+        multiprocess_mode: workers > 1,
+    }
 }
 
-pub(super) async fn health(node: State<Node>, daemon: Result<Daemon, HttpError>) -> Json<ProcessHealth> {
-    Json(ProcessHealth { node: operations::health(node).await.0, process: process(daemon.as_ref().ok()) })
+pub(super) async fn health(
+    node: State<Node>,
+    daemon: Result<Daemon, HttpError>,
+) -> Json<ProcessHealth> {
+    Json(ProcessHealth {
+        node: operations::health(node).await.0,
+        process: process(daemon.as_ref().ok()),
+    })
 }
 
 async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>, HttpError> {
-    let (online, stored, serving) = (node.online()?, node.repo().blocks().stat(), daemon.serving.clone());
+    let (online, stored, serving) = (
+        node.online()?,
+        node.repo().blocks().stat(),
+        daemon.serving.clone(),
+    );
     Ok(Json(DaemonStatus {
         health: health(node.clone(), Ok(daemon)).await.0,
         uptime: serving.uptime().as_secs(),
-        role: online.cluster.membership().map(|member| member.role.to_string()),
+        role: online
+            .cluster
+            .membership()
+            .map(|member| member.role.to_string()),
         peers: online.net.peers().connected().len(),
         blocks: stored.blocks,
         block_bytes: stored.bytes,
@@ -133,7 +179,10 @@ async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>,
 }
 
 async fn workers(daemon: Daemon) -> Json<Workers> {
-    Json(Workers { process: process(Some(&daemon)), workers: daemon.serving.workers() })
+    Json(Workers {
+        process: process(Some(&daemon)),
+        workers: daemon.serving.workers(),
+    })
 }
 
 async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {

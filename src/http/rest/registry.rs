@@ -13,7 +13,11 @@ use crate::{
 };
 
 pub(super) fn rows() -> Vec<Route> {
-    let of_kind = |route: Route| route.choice("kind", Collection::NAMES, "Datasets or models").required();
+    let of_kind = |route: Route| {
+        route
+            .choice("kind", Collection::NAMES, "Datasets or models")
+            .required()
+    };
     vec![
         of_kind(Route::get("/api/v1/registry", Scope::Read, "List the latest version of each name", list)),
         of_kind(Route::get("/api/v1/registry/version", Scope::Read, "Show one version", get))
@@ -88,40 +92,71 @@ async fn list(State(node): State<Node>, params: Params) -> Reply<List> {
 
 async fn get(State(node): State<Node>, params: Params) -> Reply<Version> {
     let kind = kind(&params)?;
-    Ok(axum::Json(node.registry().get(kind, &Reference::parse_in(kind, params.arg("name")?)?).await?))
+    Ok(axum::Json(
+        node.registry()
+            .get(kind, &Reference::parse_in(kind, params.arg("name")?)?)
+            .await?,
+    ))
 }
 
 async fn log(State(node): State<Node>, params: Params) -> Reply<Log> {
-    Ok(axum::Json(node.registry().log(kind(&params)?, params.arg("name")?).await?))
+    Ok(axum::Json(
+        node.registry()
+            .log(kind(&params)?, params.arg("name")?)
+            .await?,
+    ))
 }
 
 async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
     let kind = kind(&params)?;
     let from = Reference::parse_in(kind, params.text("from").unwrap_or_default())?;
     let to = Reference::parse_in(kind, params.text("to").unwrap_or_default())?;
-    Ok(axum::Json(Box::pin(node.registry().diff(kind, &from, &to)).await?))
+    Ok(axum::Json(
+        Box::pin(node.registry().diff(kind, &from, &to)).await?,
+    ))
 }
 
 async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
     let path = Box::pin(node.names().resolve_path(&request.content)).await?;
     let root = node.registry().content_for_push()?.node_stat(&path).await?;
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
-        return Err(HttpError::invalid(format!("{} is neither a file nor a folder", root.cid)));
+        return Err(HttpError::invalid(format!(
+            "{} is neither a file nor a folder",
+            root.cid
+        )));
     }
-    Ok(axum::Json(Box::pin(node.registry().push(request.kind, root.cid, &request.version, !request.no_wait)).await?))
+    Ok(axum::Json(
+        Box::pin(
+            node.registry()
+                .push(request.kind, root.cid, &request.version, !request.no_wait),
+        )
+        .await?,
+    ))
 }
 
 async fn tag(State(node): State<Node>, Json(request): Json<RegistryTag>) -> Reply<Version> {
     let reference = Reference::parse_in(request.kind, &request.reference)?;
-    Ok(axum::Json(node.registry().tag(request.kind, &reference, &request.alias, request.remove).await?))
+    Ok(axum::Json(
+        node.registry()
+            .tag(request.kind, &reference, &request.alias, request.remove)
+            .await?,
+    ))
 }
 
-async fn remove(State(node): State<Node>, Json(request): Json<RegistryRemoval>) -> Reply<RegistryRemoved> {
+async fn remove(
+    State(node): State<Node>,
+    Json(request): Json<RegistryRemoval>,
+) -> Reply<RegistryRemoved> {
     let reference = Reference::parse_in(request.kind, &request.reference)?;
     if request.reference.contains('@') == request.all {
-        return Err(HttpError::invalid("name one version, as in NAME@3, or pass the name alone with `--all`"));
+        return Err(HttpError::invalid(
+            "name one version, as in NAME@3, or pass the name alone with `--all`",
+        ));
     }
 
-    let removed = node.registry().remove(request.kind, &reference, request.all, request.force).await?;
+    let removed = node
+        .registry()
+        .remove(request.kind, &reference, request.all, request.force)
+        .await?;
     Ok(axum::Json(RegistryRemoved { removed }))
 }

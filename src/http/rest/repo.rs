@@ -61,8 +61,13 @@ pub async fn export(State(node): State<Node>, params: Params) -> Result<Response
 }
 
 /// Exports everything else that users have stored, as the bytes of one file.
-pub async fn export_state(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let pieces = node.export_state().map(|piece| piece.map_err(HttpError::from));
+pub async fn export_state(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Response<Body>, HttpError> {
+    let pieces = node
+        .export_state()
+        .map(|piece| piece.map_err(HttpError::from));
     reply::stream(StreamType::Bytes, params.trailers, Box::pin(pieces)).await
 }
 
@@ -72,7 +77,12 @@ pub async fn import(
     params: Params,
     Json(request): Json<ImportRequest>,
 ) -> Result<Response<Body>, HttpError> {
-    let ImportRequest { from, files_to, without_files, keys_taken } = request;
+    let ImportRequest {
+        from,
+        files_to,
+        without_files,
+        keys_taken,
+    } = request;
     let files = match files_to {
         _ if without_files => FilesImport::No,
         Some(path) => {
@@ -89,24 +99,37 @@ pub async fn import(
     let origin: Arc<dyn ImportSource> = match from {
         ImportFrom::Export(dir) => {
             let export = ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken);
-            let lines = node.import_export(export, files).map(|line| line.map_err(HttpError::from));
+            let lines = node
+                .import_export(export, files)
+                .map(|line| line.map_err(HttpError::from));
             return reply::lines(params.trailers, lines).await;
         }
         ImportFrom::KuboFolder(dir) => {
             let scratch = node.repo().scratch()?;
-            Arc::new(KuboFolder::open(&absolute(dir)?, scratch).await?.keys_taken(keys_taken))
+            Arc::new(
+                KuboFolder::open(&absolute(dir)?, scratch)
+                    .await?
+                    .keys_taken(keys_taken),
+            )
         }
         ImportFrom::KuboApi(url) => {
             let kubo = KuboApi::connect(&url)?;
             let found = kubo.id().await?;
             // Kubo has the same identity as this node when that was imported from it.
-            if found.id == node.peer_id().to_string() && found.agent_version == config::agent_version() {
-                return Err(HttpError::invalid(format!("{url} is this node's own API; name the address of Kubo's")));
+            if found.id == node.peer_id().to_string()
+                && found.agent_version == config::agent_version()
+            {
+                return Err(HttpError::invalid(format!(
+                    "{url} is this node's own API; name the address of Kubo's"
+                )));
             }
             Arc::new(kubo)
         }
     };
-    let events = node.content().import_repo(origin, files).map(|event| event.map_err(HttpError::from));
+    let events = node
+        .content()
+        .import_repo(origin, files)
+        .map(|event| event.map_err(HttpError::from));
     reply::lines(params.trailers, events).await
 }
 
@@ -114,5 +137,8 @@ fn absolute(dir: PathBuf) -> Result<PathBuf, HttpError> {
     if dir.is_absolute() {
         return Ok(dir);
     }
-    Err(HttpError::invalid(format!("{}: use an absolute path on the node's machine", dir.display())))
+    Err(HttpError::invalid(format!(
+        "{}: use an absolute path on the node's machine",
+        dir.display()
+    )))
 }

@@ -20,11 +20,16 @@ use crate::{
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/samples", Scope::Read, "List all files below a folder", list)
-            .arg("A CID or path")
-            .duration("timeout", "Time limit for each missing block")
-            .lines::<SamplePage>()
-            .note("The same CID gives the same order. Symbolic links are only named, in `left_out`."),
+        Route::get(
+            "/api/v1/samples",
+            Scope::Read,
+            "List all files below a folder",
+            list,
+        )
+        .arg("A CID or path")
+        .duration("timeout", "Time limit for each missing block")
+        .lines::<SamplePage>()
+        .note("The same CID gives the same order. Symbolic links are only named, in `left_out`."),
         Route::post("/api/v1/samples/read", Scope::Read, "Read many files", read)
             .duration("timeout", "Time limit for each missing block")
             .bytes("text/plain")
@@ -60,10 +65,15 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
     let content = rpc::content(&node, &params)?;
     let root = content.node_stat(&params.path()?).await?;
     if root.kind != EntryKind::Directory {
-        return Err(HttpError::invalid(format!("{} is not a directory", root.cid)));
+        return Err(HttpError::invalid(format!(
+            "{} is not a directory",
+            root.cid
+        )));
     }
     let line = |entries: Vec<LsEntry>| {
-        let (files, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.kind == EntryKind::File);
+        let (files, others): (Vec<_>, Vec<_>) = entries
+            .into_iter()
+            .partition(|entry| entry.kind == EntryKind::File);
         reply::line(&SamplePage {
             cids: files.iter().map(|file| file.cid.to_string()).collect(),
             sizes: files.iter().map(|file| file.size).collect(),
@@ -71,7 +81,10 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
             left_out: others.into_iter().map(|entry| entry.name).collect(),
         })
     };
-    let lines = content.files_below(root.cid).map_ok(line).map_err(HttpError::from);
+    let lines = content
+        .files_below(root.cid)
+        .map_ok(line)
+        .map_err(HttpError::from);
     reply::stream(StreamType::Lines, params.trailers, lines.boxed()).await
 }
 
@@ -80,7 +93,16 @@ async fn read(
     params: Params,
     Json(request): Json<SampleRequest>,
 ) -> Result<Response, HttpError> {
-    let files = request.cids.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
+    let files = request
+        .cids
+        .iter()
+        .map(|text| cid::parse(text))
+        .collect::<Result<_, _>>()?;
     let bytes = rpc::content(&node, &params)?.cat_many(cid::parse(&request.root)?, files);
-    reply::stream(StreamType::Bytes, params.trailers, bytes.map_err(HttpError::from).boxed()).await
+    reply::stream(
+        StreamType::Bytes,
+        params.trailers,
+        bytes.map_err(HttpError::from).boxed(),
+    )
+    .await
 }

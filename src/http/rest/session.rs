@@ -11,7 +11,15 @@ use crate::{
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
-    vec![Route::get("/api/v1/session", Scope::Read, "Show what the caller may do", session).any_scope()]
+    vec![
+        Route::get(
+            "/api/v1/session",
+            Scope::Read,
+            "Show what the caller may do",
+            session,
+        )
+        .any_scope(),
+    ]
 }
 
 /// The caller of a request.
@@ -38,12 +46,18 @@ pub(in crate::http) fn gateway_url(node: &Node) -> Option<String> {
 
 async fn session(State(node): State<Node>, caller: Caller) -> Json<Session> {
     let grant = caller.grant();
-    let has = |scope: &Scope| grant.is_none_or(|own| own.scopes.contains(scope) || own.scopes.contains(&Scope::Admin));
+    let has = |scope: &Scope| {
+        grant.is_none_or(|own| own.scopes.contains(scope) || own.scopes.contains(&Scope::Admin))
+    };
     Json(Session {
         token: grant.map(|grant| grant.name.clone()),
         scopes: Scope::ALL.into_iter().filter(has).collect(),
         expires_ms: grant.and_then(|grant| grant.expires_ms),
-        role: node.online().ok().and_then(|online| online.cluster.membership()).map(|member| member.role.to_string()),
+        role: node
+            .online()
+            .ok()
+            .and_then(|online| online.cluster.membership())
+            .map(|member| member.role.to_string()),
         gateway: gateway_url(&node),
         private: node.is_private(),
     })

@@ -17,8 +17,13 @@ use crate::{
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/config", Scope::Admin, "List the settings with which the daemon was started", list)
-            .unaudited(),
+        Route::get(
+            "/api/v1/config",
+            Scope::Admin,
+            "List the settings with which the daemon was started",
+            list,
+        )
+        .unaudited(),
     ]
 }
 
@@ -46,7 +51,9 @@ struct DaemonSetting {
 }
 
 fn unit(key: &Key) -> Option<&'static str> {
-    cluster_keys().iter().find(|shared| shared.name == key.name)?;
+    cluster_keys()
+        .iter()
+        .find(|shared| shared.name == key.name)?;
     Some(match key.shape.value(0)? {
         Value::Bytes(_) => "bytes",
         Value::Time(_) => "ms",
@@ -62,9 +69,25 @@ async fn list(State(node): State<Node>, daemon: Daemon) -> Result<Json<DaemonSet
     let setting = |key: &Key| {
         let value = settings.value(key, node.config());
         let is_overridden = value != settings.value(key, &before_options);
-        let origin = if is_overridden { "command line".to_owned() } else { settings.origin(key).to_string() };
-        DaemonSetting { key: key.name, value: key.format(value), origin, about: key.about, unit: unit(key) }
+        let origin = if is_overridden {
+            "command line".to_owned()
+        } else {
+            settings.origin(key).to_string()
+        };
+        DaemonSetting {
+            key: key.name,
+            value: key.format(value),
+            origin,
+            about: key.about,
+            unit: unit(key),
+        }
     };
-    let file = settings.file.as_ref().map(|path| path.display().to_string());
-    Ok(Json(DaemonSettings { file, settings: KEYS.iter().map(setting).collect() }))
+    let file = settings
+        .file
+        .as_ref()
+        .map(|path| path.display().to_string());
+    Ok(Json(DaemonSettings {
+        file,
+        settings: KEYS.iter().map(setting).collect(),
+    }))
 }

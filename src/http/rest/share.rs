@@ -21,9 +21,14 @@ const MAX_SECONDS: u64 = 30 * DEFAULT_SECONDS;
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
-    let mut route = Route::post("/api/v1/share", Scope::Read, "Make a link to content at the gateway", share)
-        .duration("timeout", "Time limit for each missing block")
-        .note("As `share`. Without the scope `write`, a link lasts an hour at most.");
+    let mut route = Route::post(
+        "/api/v1/share",
+        Scope::Read,
+        "Make a link to content at the gateway",
+        share,
+    )
+    .duration("timeout", "Time limit for each missing block")
+    .note("As `share`. Without the scope `write`, a link lasts an hour at most.");
     route.is_audited = true;
     vec![route]
 }
@@ -73,31 +78,50 @@ async fn share(
     let cid = stat.cid;
 
     let path = match expires_ms {
-        Some(end) => {
-            node.sign_link(cid, end).ok_or_else(|| HttpError::new(Kind::Bug, "this node's key cannot sign"))?
-        }
+        Some(end) => node
+            .sign_link(cid, end)
+            .ok_or_else(|| HttpError::new(Kind::Bug, "this node's key cannot sign"))?,
         None => format!("/ipfs/{cid}"),
     };
 
     // The gateway takes a file's type from its name.
     let name = shared.segments.last().filter(|_| stat.size.is_some());
-    let query =
-        name.map(|name| format!("?filename={}", utf8_percent_encode(name, NON_ALPHANUMERIC))).unwrap_or_default();
+    let query = name
+        .map(|name| format!("?filename={}", utf8_percent_encode(name, NON_ALPHANUMERIC)))
+        .unwrap_or_default();
     let url = gateway_url(&node).map(|gateway| gateway + &path + &query);
-    Ok(axum::Json(SharedLink { cid: cid.to_string(), path, url, expires_ms }))
+    Ok(axum::Json(SharedLink {
+        cid: cid.to_string(),
+        path,
+        url,
+        expires_ms,
+    }))
 }
 
 /// A link outlasts the revocation of the caller's token, but not its expiry.
 fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
     let may_write = caller.has(Scope::Write);
-    let seconds = ttl.map_or(if may_write { DEFAULT_SECONDS } else { HOUR_SECONDS }, NonZeroU64::get);
+    let seconds = ttl.map_or(
+        if may_write {
+            DEFAULT_SECONDS
+        } else {
+            HOUR_SECONDS
+        },
+        NonZeroU64::get,
+    );
     if seconds > MAX_SECONDS {
         return Err(HttpError::invalid("a link lasts 30 days at most"));
     }
     if seconds > HOUR_SECONDS && !may_write {
-        return Err(HttpError::new(Kind::Denied, "a link for more than an hour needs the scope write"));
+        return Err(HttpError::new(
+            Kind::Denied,
+            "a link for more than an hour needs the scope write",
+        ));
     }
 
-    let of_token = caller.grant().and_then(|grant| grant.expires_ms).unwrap_or(u64::MAX);
+    let of_token = caller
+        .grant()
+        .and_then(|grant| grant.expires_ms)
+        .unwrap_or(u64::MAX);
     Ok(of_token.min(time::unix_ms() + seconds * 1000))
 }

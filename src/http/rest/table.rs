@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{
-    cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_batches, task_scopes, tasks,
-    waits,
+    cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_batches,
+    task_scopes, tasks, waits,
 };
 use crate::{
     content::repo_transfer::ImportEvent,
@@ -99,19 +99,64 @@ fn cluster() -> Vec<Route> {
 
 fn members() -> Vec<Route> {
     vec![
-        Route::post("/api/v1/cluster/token", Admin, "Create a join token", cluster::token),
-        Route::get("/api/v1/cluster/tokens", Admin, "List the join tokens that have not expired", cluster::tokens)
-            .note("As `cluster token list`.")
-            .unaudited(),
-        Route::post("/api/v1/cluster/token/revoke", Admin, "Revoke a join token", cluster::revoke_token),
-        Route::post("/api/v1/cluster/drain", Admin, "Drain a member", members::drain),
-        Route::post("/api/v1/cluster/undrain", Admin, "End the draining of a member", members::undrain),
-        Route::post("/api/v1/cluster/remove", Admin, "Remove a member", members::remove)
-            .note("A leecher that does not answer needs `force` too."),
-        Route::post("/api/v1/cluster/set-role", Admin, "Change a member's role", members::set_role)
-            .note("Replies once the member is admitted in its new role."),
-        Route::post("/api/v1/cluster/transfer-leader", Admin, "Transfer the leadership", members::transfer_leader),
-        Route::post("/api/v1/cluster/leave", Admin, "Leave the cluster", members::leave),
+        Route::post(
+            "/api/v1/cluster/token",
+            Admin,
+            "Create a join token",
+            cluster::token,
+        ),
+        Route::get(
+            "/api/v1/cluster/tokens",
+            Admin,
+            "List the join tokens that have not expired",
+            cluster::tokens,
+        )
+        .note("As `cluster token list`.")
+        .unaudited(),
+        Route::post(
+            "/api/v1/cluster/token/revoke",
+            Admin,
+            "Revoke a join token",
+            cluster::revoke_token,
+        ),
+        Route::post(
+            "/api/v1/cluster/drain",
+            Admin,
+            "Drain a member",
+            members::drain,
+        ),
+        Route::post(
+            "/api/v1/cluster/undrain",
+            Admin,
+            "End the draining of a member",
+            members::undrain,
+        ),
+        Route::post(
+            "/api/v1/cluster/remove",
+            Admin,
+            "Remove a member",
+            members::remove,
+        )
+        .note("A leecher that does not answer needs `force` too."),
+        Route::post(
+            "/api/v1/cluster/set-role",
+            Admin,
+            "Change a member's role",
+            members::set_role,
+        )
+        .note("Replies once the member is admitted in its new role."),
+        Route::post(
+            "/api/v1/cluster/transfer-leader",
+            Admin,
+            "Transfer the leadership",
+            members::transfer_leader,
+        ),
+        Route::post(
+            "/api/v1/cluster/leave",
+            Admin,
+            "Leave the cluster",
+            members::leave,
+        ),
     ]
 }
 

@@ -85,18 +85,28 @@ pub(super) async fn submit(
 ) -> Result<axum::Json<BatchReply>, HttpError> {
     let count = order.tasks.len();
     if !(1..=MAX_TASKS).contains(&count) {
-        return Err(HttpError::invalid(format!("a batch has 1 to {MAX_TASKS} tasks, not {count}")));
+        return Err(HttpError::invalid(format!(
+            "a batch has 1 to {MAX_TASKS} tasks, not {count}"
+        )));
     }
 
     let mut new = Vec::with_capacity(count);
     for (at, task) in order.tasks.iter().enumerate() {
-        let named = |error: HttpError| HttpError::new(error.kind, format!("task {} of the batch: {error}", at + 1));
+        let named = |error: HttpError| {
+            HttpError::new(error.kind, format!("task {} of the batch: {error}", at + 1))
+        };
         new.push(checked(&caller, task).map_err(named)?);
     }
 
     let options = BatchOptions {
-        via: if order.direct { Via::Direct } else { Via::Gossip },
-        timeout: order.timeout_ms.map_or(RECEIPT_LIMIT, Duration::from_millis),
+        via: if order.direct {
+            Via::Direct
+        } else {
+            Via::Gossip
+        },
+        timeout: order
+            .timeout_ms
+            .map_or(RECEIPT_LIMIT, Duration::from_millis),
         wait: order.wait_ms.map(Duration::from_millis),
         needs_receipts: order.receipts,
     };
@@ -117,10 +127,19 @@ pub(super) async fn submit(
 }
 
 fn checked(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
-    caller.check_start(&Work::of_task(&task.kind, task.input.is_some(), &task.params))?;
+    caller.check_start(&Work::of_task(
+        &task.kind,
+        task.input.is_some(),
+        &task.params,
+    ))?;
 
     let input = task.input.as_deref().map(cid::parse).transpose()?;
-    Ok(NewTask { kind: task.kind.clone(), input, params: task.params.clone(), priority: task.priority })
+    Ok(NewTask {
+        kind: task.kind.clone(),
+        input,
+        params: task.params.clone(),
+        priority: task.priority,
+    })
 }
 
 fn accepted_entry(accepted: Accepted, with_receipt: bool) -> BatchEntry {
@@ -130,16 +149,31 @@ fn accepted_entry(accepted: Accepted, with_receipt: bool) -> BatchEntry {
         }
         _ => None,
     };
-    BatchEntry { task: accepted_reply(accepted), error_kind: None, receipt }
+    BatchEntry {
+        task: accepted_reply(accepted),
+        error_kind: None,
+        receipt,
+    }
 }
 
 fn failed_entry(id: TaskId, error: &ClusterError) -> BatchEntry {
     let state = match error {
         ClusterError::Spec(_)
-        | ClusterError::Refused { kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy, .. } => "refused",
+        | ClusterError::Refused {
+            kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy,
+            ..
+        } => "refused",
         _ => "unknown",
     };
-    let task =
-        TaskReply { id: id.to_string(), state: state.into(), error: Some(error.to_string()), ..TaskReply::default() };
-    BatchEntry { task, error_kind: Some(error.kind()), receipt: None }
+    let task = TaskReply {
+        id: id.to_string(),
+        state: state.into(),
+        error: Some(error.to_string()),
+        ..TaskReply::default()
+    };
+    BatchEntry {
+        task,
+        error_kind: Some(error.kind()),
+        receipt: None,
+    }
 }

@@ -14,12 +14,20 @@ use crate::{
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
-pub(super) async fn submit(node: State<Node>, caller: Caller, order: Json<TaskOrder>) -> Reply<TaskReply> {
+pub(super) async fn submit(
+    node: State<Node>,
+    caller: Caller,
+    order: Json<TaskOrder>,
+) -> Reply<TaskReply> {
     caller.check_start(&ordered(&order.0))?;
     tasks::submit(node, order).await
 }
 
-pub(super) async fn run(node: State<Node>, caller: Caller, order: Json<TaskOrder>) -> Reply<TaskReply> {
+pub(super) async fn run(
+    node: State<Node>,
+    caller: Caller,
+    order: Json<TaskOrder>,
+) -> Reply<TaskReply> {
     caller.check_start(&ordered(&order.0))?;
     tasks::run(node, order).await
 }
@@ -30,17 +38,29 @@ pub(super) async fn retry(
     params: Params,
     request: Json<TaskIdRequest>,
 ) -> Reply<TaskReport> {
-    let task = node.online()?.cluster.task(tasks::parse_id(&request.0.id)?).await?;
+    let task = node
+        .online()?
+        .cluster
+        .task(tasks::parse_id(&request.0.id)?)
+        .await?;
     caller.check_start(&specified(&task.spec))?;
     tasks::retry(node, params, request).await
 }
 
-pub(super) async fn result(node: State<Node>, caller: Caller, params: Params) -> Result<Response, HttpError> {
+pub(super) async fn result(
+    node: State<Node>,
+    caller: Caller,
+    params: Params,
+) -> Result<Response, HttpError> {
     check_results(&node, &caller, &params).await?;
     tasks::result(node, params).await
 }
 
-pub(super) async fn output(node: State<Node>, caller: Caller, params: Params) -> Reply<OutputReply> {
+pub(super) async fn output(
+    node: State<Node>,
+    caller: Caller,
+    params: Params,
+) -> Reply<OutputReply> {
     check_results(&node, &caller, &params).await?;
     tasks::output(node, params).await
 }

@@ -11,8 +11,8 @@ use super::Json;
 use crate::{
     base::{HasKind, Kind, Role, cid},
     cluster::{
-        FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput, TaskRecord,
-        TaskState, Via,
+        FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput,
+        TaskRecord, TaskState, Via,
         batches::{Accepted, BatchOptions, NewTask},
         model::handlers,
     },
@@ -138,7 +138,10 @@ pub struct TaskReport {
 
 impl From<TaskReply> for TaskReport {
     fn from(task: TaskReply) -> Self {
-        TaskReport { task, ..TaskReport::default() }
+        TaskReport {
+            task,
+            ..TaskReport::default()
+        }
     }
 }
 
@@ -148,7 +151,16 @@ impl From<TaskRecord> for TaskReport {
         let (accepted_ms, expires_ms) = (Some(record.accepted_ms), Some(record.spec.not_after_ms));
         let needs = handlers::own_needs(&record.spec.params);
         let (author, task) = (Some(record.spec.author.to_string()), record_reply(record));
-        TaskReport { task, waiting: None, changed_index, changed_ms, accepted_ms, expires_ms, author, needs }
+        TaskReport {
+            task,
+            waiting: None,
+            changed_index,
+            changed_ms,
+            accepted_ms,
+            expires_ms,
+            author,
+            needs,
+        }
     }
 }
 
@@ -252,16 +264,39 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
         return Err(HttpError::invalid("the request names no kind of task"));
     }
     let input = request.input.as_deref().map(cid::parse).transpose()?;
-    let via = if request.direct { Via::Direct } else { Via::Gossip };
-    let limit = request.timeout_ms.map_or(RECEIPT_LIMIT, Duration::from_millis);
+    let via = if request.direct {
+        Via::Direct
+    } else {
+        Via::Gossip
+    };
+    let limit = request
+        .timeout_ms
+        .map_or(RECEIPT_LIMIT, Duration::from_millis);
     let cluster = &node.online()?.cluster;
     if let Some(wait) = request.wait_ms.map(Duration::from_millis) {
-        let record = cluster.submit_and_wait(request.priority, &request.kind, input, request.params, limit, wait);
+        let record = cluster.submit_and_wait(
+            request.priority,
+            &request.kind,
+            input,
+            request.params,
+            limit,
+            wait,
+        );
         return Ok(axum::Json(record_reply(record.await?)));
     }
 
-    let new = NewTask { kind: request.kind.clone(), input, params: request.params, priority: request.priority };
-    let options = BatchOptions { via, timeout: limit, wait: None, needs_receipts: true };
+    let new = NewTask {
+        kind: request.kind.clone(),
+        input,
+        params: request.params,
+        priority: request.priority,
+    };
+    let options = BatchOptions {
+        via,
+        timeout: limit,
+        wait: None,
+        needs_receipts: true,
+    };
     let (_, accepted) = cluster.submit_batch(vec![new], options).await?.remove(0);
 
     let mut task = accepted_reply(accepted?);
@@ -272,17 +307,34 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
 
 /// Runs a task on this node alone; replies when it has ended.
 pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
-    let TaskOrder { kind, input, params, .. } = request;
+    let TaskOrder {
+        kind,
+        input,
+        params,
+        ..
+    } = request;
     let parsed = input.as_deref().map(cid::parse).transpose()?;
     node.online()?;
     let done = node.run_task(kind.clone(), parsed, params).await;
     let (state, result, error) = match done {
-        Ok(done) => (TaskState::Completed, done.cid.map(|cid| cid.to_string()), None),
+        Ok(done) => (
+            TaskState::Completed,
+            done.cid.map(|cid| cid.to_string()),
+            None,
+        ),
         Err(error) => (TaskState::Failed, None, Some(error.to_string())),
     };
     let worker = Some(node.peer_id().to_string());
     let (state, kind) = (state.to_string(), Some(kind));
-    Ok(axum::Json(TaskReply { state, kind, input, worker, result, error, ..TaskReply::default() }))
+    Ok(axum::Json(TaskReply {
+        state,
+        kind,
+        input,
+        worker,
+        result,
+        error,
+        ..TaskReply::default()
+    }))
 }
 
 /// Waits for a task's outcome receipt.
@@ -293,7 +345,11 @@ pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
     match cluster.wait_outcome(id, limit).await {
         Ok(receipt) => Ok(axum::Json(receipt_reply(&receipt))),
         Err(error) => {
-            let waits = if error.kind() == Kind::Timeout { cluster.task_waits(id).await? } else { None };
+            let waits = if error.kind() == Kind::Timeout {
+                cluster.task_waits(id).await?
+            } else {
+                None
+            };
             let why = waits.map(|why| format!(": {why}")).unwrap_or_default();
             Err(HttpError::new(error.kind(), format!("{error}{why}")))
         }
@@ -301,15 +357,29 @@ pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
 }
 
 /// The state of a task in the masters' log; with `after` once it has changed.
-pub async fn status(State(node): State<Node>, params: Params) -> Result<axum::Json<TaskReport>, HttpError> {
+pub async fn status(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<TaskReport>, HttpError> {
     let (cluster, id) = (&node.online()?.cluster, id(&params)?);
     let record = match params.number("after")? {
         None => cluster.task(id).await?,
-        Some(after) => cluster.task_change(id, after, event_limit(&params)?).await?,
+        Some(after) => {
+            cluster
+                .task_change(id, after, event_limit(&params)?)
+                .await?
+        }
     };
     hint_result(&node, &record);
-    let waiting = if record.state.is_final() { None } else { cluster.task_waits(record.id).await? };
-    Ok(axum::Json(TaskReport { waiting, ..record.into() }))
+    let waiting = if record.state.is_final() {
+        None
+    } else {
+        cluster.task_waits(record.id).await?
+    };
+    Ok(axum::Json(TaskReport {
+        waiting,
+        ..record.into()
+    }))
 }
 
 /// Makes a fetch of the task's result ask its worker first.
@@ -320,40 +390,76 @@ fn hint_result(node: &Node, task: &TaskRecord) {
 }
 
 /// A page of the tasks in one state, in several or in all.
-pub async fn list(State(node): State<Node>, params: Params) -> Result<axum::Json<TasksReply>, HttpError> {
+pub async fn list(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<TasksReply>, HttpError> {
     let TaskPage { tasks, next } = page(State(node), params).await?.0;
-    Ok(axum::Json(TasksReply { tasks: tasks.into_iter().map(|report| report.task).collect(), next }))
+    Ok(axum::Json(TasksReply {
+        tasks: tasks.into_iter().map(|report| report.task).collect(),
+        next,
+    }))
 }
 
 /// As [`list`], with the tasks' times and needs.
-pub(crate) async fn page(State(node): State<Node>, params: Params) -> Result<axum::Json<TaskPage>, HttpError> {
-    let named = |text: &str| TaskState::ALL.into_iter().find(|state| state.as_str() == text);
+pub(crate) async fn page(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<TaskPage>, HttpError> {
+    let named = |text: &str| {
+        TaskState::ALL
+            .into_iter()
+            .find(|state| state.as_str() == text)
+    };
     let mut states: Vec<TaskState> = match params.text("state") {
-        None => TaskState::ALL.into_iter().filter(|state| !state.is_final()).collect(),
+        None => TaskState::ALL
+            .into_iter()
+            .filter(|state| !state.is_final())
+            .collect(),
         Some("all") => TaskState::ALL.to_vec(),
         // A task stays assigned while it runs.
         Some("running") => vec![TaskState::Assigned, TaskState::Running],
         Some(text) => {
-            let unknown = || HttpError::invalid(format!("'{text}' is no state of a task, nor is it 'all'"));
+            let unknown =
+                || HttpError::invalid(format!("'{text}' is no state of a task, nor is it 'all'"));
             vec![named(text).ok_or_else(unknown)?]
         }
     };
     let mut after = None;
     if let Some(text) = params.text("after") {
         let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
-        let [state, accepted, task] = text.split('/').collect::<Vec<_>>()[..] else { return Err(wrong()) };
+        let [state, accepted, task] = text.split('/').collect::<Vec<_>>()[..] else {
+            return Err(wrong());
+        };
         let state = named(state).ok_or_else(wrong)?;
-        states.drain(..states.iter().position(|other| *other == state).ok_or_else(wrong)?);
-        after = Some(accepted.parse().ok().zip(task.parse().ok()).ok_or_else(wrong)?);
+        states.drain(
+            ..states
+                .iter()
+                .position(|other| *other == state)
+                .ok_or_else(wrong)?,
+        );
+        after = Some(
+            accepted
+                .parse()
+                .ok()
+                .zip(task.parse().ok())
+                .ok_or_else(wrong)?,
+        );
     }
     for state in states {
         let page = node.online()?.cluster.tasks(state, after.take()).await?;
         if let Some(last) = page.last() {
             let next = Some(format!("{state}/{}/{}", last.accepted_index, last.id));
-            return Ok(axum::Json(TaskPage { tasks: page.into_iter().map(TaskReport::from).collect(), next }));
+            return Ok(axum::Json(TaskPage {
+                tasks: page.into_iter().map(TaskReport::from).collect(),
+                next,
+            }));
         }
     }
-    Ok(axum::Json(TaskPage { tasks: Vec::new(), next: None }))
+    Ok(axum::Json(TaskPage {
+        tasks: Vec::new(),
+        next: None,
+    }))
 }
 
 /// Cancels a task.
@@ -361,7 +467,13 @@ pub async fn cancel(
     State(node): State<Node>,
     Json(request): Json<TaskIdRequest>,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    Ok(axum::Json(node.online()?.cluster.cancel_task(parse_id(&request.id)?).await?.into()))
+    Ok(axum::Json(
+        node.online()?
+            .cluster
+            .cancel_task(parse_id(&request.id)?)
+            .await?
+            .into(),
+    ))
 }
 
 /// Submits the work of an ended task again.
@@ -370,36 +482,75 @@ pub async fn retry(
     params: Params,
     Json(request): Json<TaskIdRequest>,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    let limit = params.timeout()?.filter(|limit| *limit != Duration::MAX).unwrap_or(RECEIPT_LIMIT);
-    let submitted = node.online()?.cluster.retry_task(parse_id(&request.id)?, limit).await?;
+    let limit = params
+        .timeout()?
+        .filter(|limit| *limit != Duration::MAX)
+        .unwrap_or(RECEIPT_LIMIT);
+    let submitted = node
+        .online()?
+        .cluster
+        .retry_task(parse_id(&request.id)?, limit)
+        .await?;
     Ok(axum::Json(receipt_reply(&submitted.accepted).into()))
 }
 
 /// Why a task runs where it does, or why nowhere.
-pub async fn explain(State(node): State<Node>, params: Params) -> Result<axum::Json<ExplainReply>, HttpError> {
+pub async fn explain(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<ExplainReply>, HttpError> {
     let id = id(&params)?;
-    let TaskExplanation { state, reason, members, failures } = node.online()?.cluster.explain_task(id).await?;
-    let fit = |fit: MemberFit| FitReply { peer: fit.peer.to_string(), role: fit.role, note: fit.note };
+    let TaskExplanation {
+        state,
+        reason,
+        members,
+        failures,
+    } = node.online()?.cluster.explain_task(id).await?;
+    let fit = |fit: MemberFit| FitReply {
+        peer: fit.peer.to_string(),
+        role: fit.role,
+        note: fit.note,
+    };
     let members = members.into_iter().map(fit).collect();
-    let failure = |FailedAttempt { worker, assigned_ms, ended_ms, error }| FailureReply {
+    let failure = |FailedAttempt {
+                       worker,
+                       assigned_ms,
+                       ended_ms,
+                       error,
+                   }| FailureReply {
         worker: worker.to_string(),
         assigned_ms,
         ended_ms,
         error,
     };
     let failures = failures.into_iter().map(failure).collect();
-    Ok(axum::Json(ExplainReply { id: id.to_string(), state: state.to_string(), reason, members, failures }))
+    Ok(axum::Json(ExplainReply {
+        id: id.to_string(),
+        state: state.to_string(),
+        reason,
+        members,
+        failures,
+    }))
 }
 
 /// The log of a task's last attempt.
-pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Json<OutputReply>, HttpError> {
+pub async fn output(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<axum::Json<OutputReply>, HttpError> {
     let (id, offset) = (id(&params)?, params.number("offset")?.unwrap_or(0));
     let wrong = || HttpError::invalid("'attempt' is no attempt of an earlier answer");
     let read_fence = |text: &str| {
         let (epoch, index) = text.split_once('.')?;
-        Some(Fence { epoch: epoch.parse().ok()?, index: index.parse().ok()? })
+        Some(Fence {
+            epoch: epoch.parse().ok()?,
+            index: index.parse().ok()?,
+        })
     };
-    let attempt = params.text("attempt").map(|text| read_fence(text).ok_or_else(wrong)).transpose()?;
+    let attempt = params
+        .text("attempt")
+        .map(|text| read_fence(text).ok_or_else(wrong))
+        .transpose()?;
     let (cluster, wait) = (&node.online()?.cluster, event_limit(&params)?);
     let runner = &node.jobs()?.runner;
     let output = match runner.output_here(id, attempt, offset).await {
@@ -407,10 +558,20 @@ pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Js
         None => cluster.task_output(id, attempt, offset, wait).await?,
     };
 
-    let TaskOutput { fence, worker, offset, mut data, printed, running } = output;
+    let TaskOutput {
+        fence,
+        worker,
+        offset,
+        mut data,
+        printed,
+        running,
+    } = output;
     // The rest of the last character may follow.
     let (end, followed) = (offset + data.len() as u64, running && !wait.is_zero());
-    let cut = data.utf8_chunks().last().map_or(0, |last| last.invalid().len());
+    let cut = data
+        .utf8_chunks()
+        .last()
+        .map_or(0, |last| last.invalid().len());
     if cut < data.len() && (end < printed || followed) {
         data.truncate(data.len() - cut);
     } else if cut > 0 && followed && end >= printed {
@@ -431,35 +592,66 @@ pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Js
 
 /// How long the answer may wait for an event.
 fn event_limit(params: &Params) -> Result<Duration, HttpError> {
-    Ok(Duration::from_millis(params.number("wait_ms")?.unwrap_or(0)))
+    Ok(Duration::from_millis(
+        params.number("wait_ms")?.unwrap_or(0),
+    ))
 }
 
 /// The bytes of a task's result.
 pub async fn result(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
     let task = node.online()?.cluster.task(id(&params)?).await?;
-    let missing = || HttpError::new(Kind::NotFound, format!("task {} has no result: it is {}", task.id, task.state));
-    let cid = task.result.filter(|_| task.state == TaskState::Completed).ok_or_else(missing)?;
+    let missing = || {
+        HttpError::new(
+            Kind::NotFound,
+            format!("task {} has no result: it is {}", task.id, task.state),
+        )
+    };
+    let cid = task
+        .result
+        .filter(|_| task.state == TaskState::Completed)
+        .ok_or_else(missing)?;
     hint_result(&node, &task);
-    let content = node.content().with_timeout(params.timeout()?.unwrap_or(RECEIPT_LIMIT));
+    let content = node
+        .content()
+        .with_timeout(params.timeout()?.unwrap_or(RECEIPT_LIMIT));
     let bytes = Box::pin(content.cat(cid, None).map_err(HttpError::from));
     reply::stream(StreamType::Bytes, params.trailers, bytes).await
 }
 
 pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
-    parse_id(params.text("id").ok_or_else(|| HttpError::invalid("the task's id is required"))?)
+    parse_id(
+        params
+            .text("id")
+            .ok_or_else(|| HttpError::invalid("the task's id is required"))?,
+    )
 }
 
 pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
-    text.parse::<TaskId>().map_err(|error| HttpError::invalid(error.to_string()))
+    text.parse::<TaskId>()
+        .map_err(|error| HttpError::invalid(error.to_string()))
 }
 
 pub(super) fn accepted_reply(accepted: Accepted) -> TaskReply {
     match accepted {
         Accepted::Record(record) => record_reply(*record),
-        Accepted::Receipts { accepted, outcome: None } => receipt_reply(&accepted),
-        Accepted::Receipts { accepted, outcome: Some(outcome) } => {
-            let TaskReply { accepted_index, accepted_by, .. } = receipt_reply(&accepted);
-            TaskReply { accepted_index, accepted_by, ..receipt_reply(&outcome) }
+        Accepted::Receipts {
+            accepted,
+            outcome: None,
+        } => receipt_reply(&accepted),
+        Accepted::Receipts {
+            accepted,
+            outcome: Some(outcome),
+        } => {
+            let TaskReply {
+                accepted_index,
+                accepted_by,
+                ..
+            } = receipt_reply(&accepted);
+            TaskReply {
+                accepted_index,
+                accepted_by,
+                ..receipt_reply(&outcome)
+            }
         }
     }
 }
@@ -474,7 +666,14 @@ fn receipt_reply(receipt: &Receipt) -> TaskReply {
             accepted_by: by,
             ..TaskReply::default()
         },
-        ReceiptBody::Outcome { task, state, result, worker, error, log_index } => TaskReply {
+        ReceiptBody::Outcome {
+            task,
+            state,
+            result,
+            worker,
+            error,
+            log_index,
+        } => TaskReply {
             id: task.to_string(),
             state: state.to_string(),
             worker: worker.map(|p| p.to_string()),

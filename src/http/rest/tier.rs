@@ -20,17 +20,62 @@ use crate::{
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get("/api/v1/tiers", Scope::Read, "List the S3 tiers", list),
-        Route::post("/api/v1/tiers", Scope::Admin, "Add an S3 tier, or change how it is reached", add),
-        Route::post("/api/v1/tiers/remove", Scope::Admin, "Remove an empty tier", remove),
-        Route::get("/api/v1/tiers/status", Scope::Read, "Show what is archived, and the tiers' alerts", status)
-            .arg("Count only the blocks of this CID")
-            .optional(),
-        Route::post("/api/v1/tiers/check", Scope::Admin, "Compare the buckets with what they should have", check),
-        Route::post("/api/v1/tiers/archive", Scope::Admin, "Move content to a tier", archive),
-        Route::post("/api/v1/tiers/restore", Scope::Admin, "Move archived content to the disk", restore),
-        Route::post("/api/v1/tiers/recover", Scope::Admin, "Take over a node's content and pins from a tier", recover),
-        Route::get("/api/v1/cache/stats", Scope::Read, "Show the hits of memory, disk, cache, S3 and network", stats),
-        Route::post("/api/v1/cache/clear", Scope::Admin, "Empty the disk cache", clear),
+        Route::post(
+            "/api/v1/tiers",
+            Scope::Admin,
+            "Add an S3 tier, or change how it is reached",
+            add,
+        ),
+        Route::post(
+            "/api/v1/tiers/remove",
+            Scope::Admin,
+            "Remove an empty tier",
+            remove,
+        ),
+        Route::get(
+            "/api/v1/tiers/status",
+            Scope::Read,
+            "Show what is archived, and the tiers' alerts",
+            status,
+        )
+        .arg("Count only the blocks of this CID")
+        .optional(),
+        Route::post(
+            "/api/v1/tiers/check",
+            Scope::Admin,
+            "Compare the buckets with what they should have",
+            check,
+        ),
+        Route::post(
+            "/api/v1/tiers/archive",
+            Scope::Admin,
+            "Move content to a tier",
+            archive,
+        ),
+        Route::post(
+            "/api/v1/tiers/restore",
+            Scope::Admin,
+            "Move archived content to the disk",
+            restore,
+        ),
+        Route::post(
+            "/api/v1/tiers/recover",
+            Scope::Admin,
+            "Take over a node's content and pins from a tier",
+            recover,
+        ),
+        Route::get(
+            "/api/v1/cache/stats",
+            Scope::Read,
+            "Show the hits of memory, disk, cache, S3 and network",
+            stats,
+        ),
+        Route::post(
+            "/api/v1/cache/clear",
+            Scope::Admin,
+            "Empty the disk cache",
+            clear,
+        ),
     ]
 }
 
@@ -195,9 +240,9 @@ impl MoveContent {
         }
 
         let parse = |text: &String| match text.strip_prefix("/ipfs/").unwrap_or(text) {
-            path if path.contains('/') => {
-                Err(HttpError::invalid("give a CID without a path; 'ipfs-kit resolve' finds it"))
-            }
+            path if path.contains('/') => Err(HttpError::invalid(
+                "give a CID without a path; 'ipfs-kit resolve' finds it",
+            )),
             root => Ok(cid::parse(root)?),
         };
         self.cids.iter().map(parse).collect()
@@ -209,16 +254,22 @@ fn total(Amount { blocks, bytes }: Amount) -> Reply<BlockTotal> {
 }
 
 async fn list(State(node): State<Node>) -> Reply<TierList> {
-    Ok(axum::Json(TierList { tiers: node.tiering().tiers.list() }))
+    Ok(axum::Json(TierList {
+        tiers: node.tiering().tiers.list(),
+    }))
 }
 
 async fn add(State(node): State<Node>, Json(mut spec): Json<TierSpec>) -> Reply<Tier> {
-    spec.credentials_file = spec.credentials_file.map(|file| node.repo().dir().join(file));
+    spec.credentials_file = spec
+        .credentials_file
+        .map(|file| node.repo().dir().join(file));
     Ok(axum::Json(node.tiering().add(spec).await?))
 }
 
 async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Reply<Tier> {
-    Ok(axum::Json(node.tiering().tiers.remove(&request.name).await?))
+    Ok(axum::Json(
+        node.tiering().tiers.remove(&request.name).await?,
+    ))
 }
 
 async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
@@ -231,7 +282,10 @@ async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
         local_bytes: found.local.bytes,
         archived_blocks: found.archived.blocks,
         archived_bytes: found.archived.bytes,
-        incomplete: incomplete.iter().map(|hold| hold.root.to_string()).collect(),
+        incomplete: incomplete
+            .iter()
+            .map(|hold| hold.root.to_string())
+            .collect(),
         lost_blocks: found.lost_blocks,
         requests: tiers.requests(),
         alerts: tiers.alerts(),
@@ -239,15 +293,25 @@ async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
 }
 
 async fn archive(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
-    total(node.tiering().archive(&request.roots()?, request.tier.as_deref()).await?)
+    total(
+        node.tiering()
+            .archive(&request.roots()?, request.tier.as_deref())
+            .await?,
+    )
 }
 
 async fn restore(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
     total(node.tiering().restore(&request.roots()?).await?)
 }
 
-async fn recover(State(node): State<Node>, Json(request): Json<RecoverTier>) -> Reply<TierRecovery> {
-    let recovered = node.tiering().recover(&request.name, request.from.as_deref()).await?;
+async fn recover(
+    State(node): State<Node>,
+    Json(request): Json<RecoverTier>,
+) -> Reply<TierRecovery> {
+    let recovered = node
+        .tiering()
+        .recover(&request.name, request.from.as_deref())
+        .await?;
     let adopted = recovered.adopted;
     let incomplete = recovered.incomplete;
 
@@ -260,21 +324,28 @@ async fn recover(State(node): State<Node>, Json(request): Json<RecoverTier>) -> 
         damaged: adopted.damaged,
         missing: incomplete,
         unlisted_blocks: recovered.unlisted_blocks,
-        is_list_outdated: adopted.is_list_replaced || (adopted.is_list_outdated && recovered.unlisted_blocks > 0),
+        is_list_outdated: adopted.is_list_replaced
+            || (adopted.is_list_outdated && recovered.unlisted_blocks > 0),
     }))
 }
 
 async fn check(State(node): State<Node>, Json(request): Json<CheckTiers>) -> Reply<TierCheck> {
     if !(0.0..=100.0).contains(&request.read_data) {
-        return Err(HttpError::invalid("'read_data' is a percentage from 0 to 100"));
+        return Err(HttpError::invalid(
+            "'read_data' is a percentage from 0 to 100",
+        ));
     }
 
     let tiers = &node.tiering().tiers;
     let requests_before = tiers.requests();
     let (checked, affected) = node.tiering().check(request.read_data).await?;
 
-    let mut problems: Vec<String> =
-        checked.failures.iter().chain(&checked.obstacles).map(ToString::to_string).collect();
+    let mut problems: Vec<String> = checked
+        .failures
+        .iter()
+        .chain(&checked.obstacles)
+        .map(ToString::to_string)
+        .collect();
     problems.dedup();
     Ok(axum::Json(TierCheck {
         packs: checked.packs,
@@ -293,7 +364,9 @@ async fn stats(State(node): State<Node>) -> Reply<CacheStats> {
 }
 
 async fn clear(State(node): State<Node>) -> Reply<BlockTotal> {
-    let Some(cache) = node.repo().blocks().disk_cache() else { return total(Amount::default()) };
+    let Some(cache) = node.repo().blocks().disk_cache() else {
+        return total(Amount::default());
+    };
     // Blocks of the files tree that were read by their CID may be in the cache only.
     let _files = node.content().hold(node.content().files().root()?).await?;
 
@@ -312,48 +385,129 @@ async fn measure(node: &Node) -> CacheStats {
         Some(cache) => cache.stat().await,
         None => Default::default(),
     };
-    let (memory, disk, archived, hits) = (store.cache_stat(), store.stat(), store.archived(), store.hits());
-    let row =
-        |tier: &str, hits, blocks, bytes, capacity| CacheTier { tier: tier.into(), hits, blocks, bytes, capacity };
+    let (memory, disk, archived, hits) = (
+        store.cache_stat(),
+        store.stat(),
+        store.archived(),
+        store.hits(),
+    );
+    let row = |tier: &str, hits, blocks, bytes, capacity| CacheTier {
+        tier: tier.into(),
+        hits,
+        blocks,
+        bytes,
+        capacity,
+    };
     let tiers = vec![
-        row("memory", memory.hits, memory.entries, memory.bytes, Some(memory.capacity)),
-        row("disk", hits.disk, disk.blocks.saturating_sub(archived.blocks), disk.disk_bytes, store.limit()),
-        row("cache", cache.hits, cache.stored.blocks, cache.stored.bytes, Some(cache.capacity)),
+        row(
+            "memory",
+            memory.hits,
+            memory.entries,
+            memory.bytes,
+            Some(memory.capacity),
+        ),
+        row(
+            "disk",
+            hits.disk,
+            disk.blocks.saturating_sub(archived.blocks),
+            disk.disk_bytes,
+            store.limit(),
+        ),
+        row(
+            "cache",
+            cache.hits,
+            cache.stored.blocks,
+            cache.stored.bytes,
+            Some(cache.capacity),
+        ),
         row("s3", hits.archive, archived.blocks, archived.bytes, None),
         row("network", hits.network, 0, 0, None),
     ];
-    CacheStats { tiers, evictions: cache.evictions }
+    CacheStats {
+        tiers,
+        evictions: cache.evictions,
+    }
 }
 
 /// The part of `/metrics` about tiers.
 pub(super) async fn metrics(node: &Node) -> String {
     let (stats, tiers, mut text) = (measure(node).await, &node.tiering().tiers, String::new());
     let mut family = |name: &str, help: &str, kind: &str, samples: Vec<(String, u64)>| {
-        let _ = writeln!(text, "# HELP ipfs_kit_{name} {help}\n# TYPE ipfs_kit_{name} {kind}");
+        let _ = writeln!(
+            text,
+            "# HELP ipfs_kit_{name} {help}\n# TYPE ipfs_kit_{name} {kind}"
+        );
         for (labels, value) in samples {
-            let _ = writeln!(text, "ipfs_kit_{name}{}{labels} {value}", if kind == "counter" { "_total" } else { "" });
+            let _ = writeln!(
+                text,
+                "ipfs_kit_{name}{}{labels} {value}",
+                if kind == "counter" { "_total" } else { "" }
+            );
         }
     };
     let by_tier = |value: fn(&CacheTier) -> u64| {
-        stats.tiers.iter().map(|row| (format!("{{tier=\"{}\"}}", row.tier), value(row))).collect()
+        stats
+            .tiers
+            .iter()
+            .map(|row| (format!("{{tier=\"{}\"}}", row.tier), value(row)))
+            .collect()
     };
-    family("tier_hits", "Blocks read, by their source.", "counter", by_tier(|row| row.hits));
-    family("tier_bytes", "Bytes of blocks, by their place.", "gauge", by_tier(|row| row.bytes));
-    family("cache_evictions", "Blocks evicted from the disk cache.", "counter", vec![(String::new(), stats.evictions)]);
-    family("tier_requests", "Requests to S3.", "counter", vec![(String::new(), tiers.requests())]);
+    family(
+        "tier_hits",
+        "Blocks read, by their source.",
+        "counter",
+        by_tier(|row| row.hits),
+    );
+    family(
+        "tier_bytes",
+        "Bytes of blocks, by their place.",
+        "gauge",
+        by_tier(|row| row.bytes),
+    );
+    family(
+        "cache_evictions",
+        "Blocks evicted from the disk cache.",
+        "counter",
+        vec![(String::new(), stats.evictions)],
+    );
+    family(
+        "tier_requests",
+        "Requests to S3.",
+        "counter",
+        vec![(String::new(), tiers.requests())],
+    );
     let open = tiers.alerts();
-    let count = |name| (format!("{{name=\"{name}\"}}"), open.iter().filter(|alert| alert.name == name).count() as u64);
-    family("tier_alerts", "Open alerts of S3 tiers, by name.", "gauge", ALERTS.map(count).into());
+    let count = |name| {
+        (
+            format!("{{name=\"{name}\"}}"),
+            open.iter().filter(|alert| alert.name == name).count() as u64,
+        )
+    };
+    family(
+        "tier_alerts",
+        "Open alerts of S3 tiers, by name.",
+        "gauge",
+        ALERTS.map(count).into(),
+    );
     text
 }
 
 /// The part of `doctor` about tiers.
 pub(super) fn findings(node: &Node) -> Vec<Finding> {
-    let finding = |TierAlert { name, tier, message }| Finding {
+    let finding = |TierAlert {
+                       name,
+                       tier,
+                       message,
+                   }| Finding {
         about: "tier".into(),
         ok: false,
         found: format!("The tier {tier} has the alert {name}."),
         advice: Some(message),
     };
-    node.tiering().tiers.alerts().into_iter().map(finding).collect()
+    node.tiering()
+        .tiers
+        .alerts()
+        .into_iter()
+        .map(finding)
+        .collect()
 }

@@ -24,17 +24,32 @@ use crate::{
 pub(super) fn rows() -> Vec<Route> {
     const AS_ADD: &str = "The query has the options of `/api/v0/add`.";
     vec![
-        Route::post("/api/v1/uploads/terms", Scope::Write, "Ask how to build and send a DAG", terms)
-            .note(AS_ADD)
-            .unaudited(),
-        Route::post("/api/v1/uploads", Scope::Write, "Begin an incremental upload", begin)
-            .arg("The CID of its root")
-            .note(AS_ADD),
-        Route::post("/api/v1/uploads/blocks", Scope::Write, "Send the blocks that an upload wants", blocks)
-            .text("id", "`id` of the last reply")
-            .required()
-            .note("The body is a CAR. The upload ends if the next one does not begin within a minute.")
-            .upload(),
+        Route::post(
+            "/api/v1/uploads/terms",
+            Scope::Write,
+            "Ask how to build and send a DAG",
+            terms,
+        )
+        .note(AS_ADD)
+        .unaudited(),
+        Route::post(
+            "/api/v1/uploads",
+            Scope::Write,
+            "Begin an incremental upload",
+            begin,
+        )
+        .arg("The CID of its root")
+        .note(AS_ADD),
+        Route::post(
+            "/api/v1/uploads/blocks",
+            Scope::Write,
+            "Send the blocks that an upload wants",
+            blocks,
+        )
+        .text("id", "`id` of the last reply")
+        .required()
+        .note("The body is a CAR. The upload ends if the next one does not begin within a minute.")
+        .upload(),
     ]
 }
 
@@ -62,13 +77,20 @@ pub(crate) struct UploadRequest {
 
 impl UploadRequest {
     fn pool(&self) -> Result<Option<Pool>, HttpError> {
-        let given = self.copies.map(|target| Pool::new(self.min_copies, target, self.max_copies)).transpose()?;
+        let given = self
+            .copies
+            .map(|target| Pool::new(self.min_copies, target, self.max_copies))
+            .transpose()?;
         Ok(self.cluster.then(|| given.unwrap_or_default()))
     }
 
     fn version_of(&self) -> Result<Option<(Collection, String)>, HttpError> {
-        let Some(text) = &self.version_of else { return Ok(None) };
-        let (kind, name) = text.split_once(':').ok_or_else(|| HttpError::invalid("write 'version_of' as KIND:NAME"))?;
+        let Some(text) = &self.version_of else {
+            return Ok(None);
+        };
+        let (kind, name) = text
+            .split_once(':')
+            .ok_or_else(|| HttpError::invalid("write 'version_of' as KIND:NAME"))?;
         Ok(Some((kind.parse()?, name.into())))
     }
 }
@@ -132,7 +154,11 @@ impl ImportTerms {
     pub fn options(&self) -> Result<AddOptions, ContentError> {
         let params = ImportParams {
             chunker: Chunking::parse(&self.chunker)?,
-            layout: if self.trickle { Layout::Trickle } else { Layout::Balanced },
+            layout: if self.trickle {
+                Layout::Trickle
+            } else {
+                Layout::Balanced
+            },
             max_file_links: self.max_file_links,
             raw_leaves: self.raw_leaves,
             cid_version: self.cid_version,
@@ -149,8 +175,15 @@ impl ImportTerms {
         };
         params.validate()?;
 
-        let set = Attributes { mode: self.mode, mtime: self.mtime.zip(self.mtime_nsecs) };
-        Ok(AddOptions { params, set, ..AddOptions::default() })
+        let set = Attributes {
+            mode: self.mode,
+            mtime: self.mtime.zip(self.mtime_nsecs),
+        };
+        Ok(AddOptions {
+            params,
+            set,
+            ..AddOptions::default()
+        })
     }
 }
 
@@ -166,9 +199,16 @@ pub(crate) struct UploadReply {
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
-async fn terms(State(node): State<Node>, params: Params, Json(request): Json<UploadRequest>) -> Reply<UploadTerms> {
+async fn terms(
+    State(node): State<Node>,
+    params: Params,
+    Json(request): Json<UploadRequest>,
+) -> Reply<UploadTerms> {
     let options = add::options(&params, &node.config().import)?;
-    let streaming = node.streaming(request.bytes, request.pool()?, options.pin).await.map_err(refusal)?;
+    let streaming = node
+        .streaming(request.bytes, request.pool()?, options.pin)
+        .await
+        .map_err(refusal)?;
 
     Ok(axum::Json(UploadTerms {
         import: ImportTerms::of(&options),
@@ -177,11 +217,17 @@ async fn terms(State(node): State<Node>, params: Params, Json(request): Json<Upl
     }))
 }
 
-async fn begin(State(node): State<Node>, params: Params, Json(request): Json<UploadRequest>) -> Reply<UploadReply> {
+async fn begin(
+    State(node): State<Node>,
+    params: Params,
+    Json(request): Json<UploadRequest>,
+) -> Reply<UploadReply> {
     let options = add::options(&params, &node.config().import)?;
     let to_files = add::to_files(&params, &options)?;
     if options.only_hash || (request.cluster && to_files.is_some()) {
-        return Err(HttpError::invalid("an upload cannot have only-hash, nor to-files together with 'cluster'"));
+        return Err(HttpError::invalid(
+            "an upload cannot have only-hash, nor to-files together with 'cluster'",
+        ));
     }
 
     if to_files.is_some() {
@@ -197,7 +243,13 @@ async fn begin(State(node): State<Node>, params: Params, Json(request): Json<Upl
         version_of: request.version_of()?,
     };
     let is_for_push = params.flag("for-push")?.unwrap_or(false);
-    let task = UploadTask { node: node.clone(), upload, is_for_push, to_files, name: request.name };
+    let task = UploadTask {
+        node: node.clone(),
+        upload,
+        is_for_push,
+        to_files,
+        name: request.name,
+    };
 
     let (id, mut supplier, first_step) = node.uploads().open().map_err(refusal)?;
     node.tasks().spawn("upload", async move {
@@ -209,7 +261,11 @@ async fn begin(State(node): State<Node>, params: Params, Json(request): Json<Upl
 
 async fn blocks(State(node): State<Node>, params: Params, request: Request) -> Reply<UploadReply> {
     let id = params.text("id").unwrap_or_default();
-    let car = request.into_body().into_data_stream().map_err(io::Error::other).boxed();
+    let car = request
+        .into_body()
+        .into_data_stream()
+        .map_err(io::Error::other)
+        .boxed();
     reply(id.into(), node.uploads().supply(id, car).await)
 }
 
@@ -226,19 +282,36 @@ impl UploadTask {
         let UploadTask { node, upload, .. } = self;
         let _hold = match Box::pin(node.receive(upload, supplier)).await? {
             Received::Whole(hold) => hold,
-            Received::Streamed { lease_owner, warnings } => {
-                return Ok(Step::Done { lease_owner: Some(lease_owner), warnings });
+            Received::Streamed {
+                lease_owner,
+                warnings,
+            } => {
+                return Ok(Step::Done {
+                    lease_owner: Some(lease_owner),
+                    warnings,
+                });
             }
         };
 
         if self.is_for_push {
-            node.registry().expect_push(upload.root, node.tasks()).await?;
+            node.registry()
+                .expect_push(upload.root, node.tasks())
+                .await?;
         }
         if let Some(to) = &self.to_files {
-            let copied = Box::pin(add::copy_to_files(node.content(), upload.root, &self.name, to)).await;
+            let copied = Box::pin(add::copy_to_files(
+                node.content(),
+                upload.root,
+                &self.name,
+                to,
+            ))
+            .await;
             copied.map_err(|error| UploadError::new(error.kind, error.message))?;
         }
-        Ok(Step::Done { lease_owner: None, warnings: Vec::new() })
+        Ok(Step::Done {
+            lease_owner: None,
+            warnings: Vec::new(),
+        })
     }
 }
 
@@ -246,13 +319,26 @@ fn reply(id: String, step: Result<Step, UploadError>) -> Reply<UploadReply> {
     match step {
         Ok(Step::Wanted(cids)) => {
             let wanted = cids.iter().map(Cid::to_string).collect();
-            Ok(axum::Json(UploadReply { id, wanted, ..UploadReply::default() }))
+            Ok(axum::Json(UploadReply {
+                id,
+                wanted,
+                ..UploadReply::default()
+            }))
         }
-        Ok(Step::Done { lease_owner, warnings }) => {
-            Ok(axum::Json(UploadReply { id, wanted: Vec::new(), lease_owner, warnings }))
-        }
+        Ok(Step::Done {
+            lease_owner,
+            warnings,
+        }) => Ok(axum::Json(UploadReply {
+            id,
+            wanted: Vec::new(),
+            lease_owner,
+            warnings,
+        })),
         // A client repeats a request that was refused as busy, but this upload has ended.
-        Err(UploadError { kind: Kind::Busy, message }) => Err(HttpError::new(Kind::Conflict, message)),
+        Err(UploadError {
+            kind: Kind::Busy,
+            message,
+        }) => Err(HttpError::new(Kind::Conflict, message)),
         Err(error) => Err(refusal(error)),
     }
 }

@@ -73,7 +73,9 @@ impl Sum {
         let bytes = root.bytes.unwrap_or(0);
         self.roots += 1;
         self.bytes = self.bytes.saturating_add(bytes);
-        self.copied_bytes = self.copied_bytes.saturating_add(bytes.saturating_mul(root.holders.len() as u64));
+        self.copied_bytes = self
+            .copied_bytes
+            .saturating_add(bytes.saturating_mul(root.holders.len() as u64));
     }
 }
 
@@ -87,8 +89,15 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
     loop {
         let (roots, next) = cluster.usage(after).await?;
         for root in &roots {
-            let owners = root.owners.iter().map(|owner| OwnerReply::from(Owner::parse(owner)));
-            for owner in owners.chain(root.owners.is_empty().then(|| OwnerReply::task_result(None))) {
+            let owners = root
+                .owners
+                .iter()
+                .map(|owner| OwnerReply::from(Owner::parse(owner)));
+            for owner in owners.chain(
+                root.owners
+                    .is_empty()
+                    .then(|| OwnerReply::task_result(None)),
+            ) {
                 let sum = by_owner.entry(owner).or_default();
                 sum.add(root);
                 sum.roots -= u64::from(root.is_part);
@@ -105,13 +114,29 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
         }
     }
 
-    for (owner, Sum { roots, bytes, copied_bytes }) in by_owner {
-        reply.owners.push(OwnerUsage { owner, roots, bytes, copied_bytes });
+    for (
+        owner,
+        Sum {
+            roots,
+            bytes,
+            copied_bytes,
+        },
+    ) in by_owner
+    {
+        reply.owners.push(OwnerUsage {
+            owner,
+            roots,
+            bytes,
+            copied_bytes,
+        });
     }
     reply.owners.sort_by_key(|owner| Reverse(owner.bytes));
 
     let reports = cluster.resources().await?;
-    let disks: BTreeMap<_, _> = reports.into_iter().map(|report| (report.peer, report.resources)).collect();
+    let disks: BTreeMap<_, _> = reports
+        .into_iter()
+        .map(|report| (report.peer, report.resources))
+        .collect();
     for member in cluster.status().await?.members {
         let sum = by_member.remove(&member.peer).unwrap_or_default();
         let disk = disks.get(&member.peer);

@@ -15,7 +15,9 @@ const MAX_WAITS: usize = 100;
 
 /// The name of a request; one that is too long is ignored.
 pub fn request(params: &Params) -> Option<&str> {
-    params.text(REQUEST).filter(|name| (1..=MAX_REQUEST_BYTES).contains(&name.len()))
+    params
+        .text(REQUEST)
+        .filter(|name| (1..=MAX_REQUEST_BYTES).contains(&name.len()))
 }
 
 /// The blocks that a node waits for.
@@ -53,16 +55,25 @@ pub struct WaitReply {
 /// The current waits, of the requests with this name or of all.
 pub async fn waits(State(node): State<Node>, params: Params) -> Json<WaitsReply> {
     // Without a network there are no waits.
-    let Ok(online) = node.online() else { return Json(WaitsReply::default()) };
-    let waits = online.exchange.waits(request(&params), MAX_WAITS).into_iter().map(|wait| WaitReply {
-        root: wait.root.to_string(),
-        cid: wait.cid.to_string(),
-        waited_ms: wait.waited.as_millis() as u64,
-        blocks: wait.blocks,
-        coming: wait.coming,
-        asked: wait.report.asked,
-        refused: wait.report.refused,
-        providers: wait.report.providers,
-    });
-    Json(WaitsReply { peers: online.net.peers().connected().len(), waits: waits.collect() })
+    let Ok(online) = node.online() else {
+        return Json(WaitsReply::default());
+    };
+    let waits = online
+        .exchange
+        .waits(request(&params), MAX_WAITS)
+        .into_iter()
+        .map(|wait| WaitReply {
+            root: wait.root.to_string(),
+            cid: wait.cid.to_string(),
+            waited_ms: wait.waited.as_millis() as u64,
+            blocks: wait.blocks,
+            coming: wait.coming,
+            asked: wait.report.asked,
+            refused: wait.report.refused,
+            providers: wait.report.providers,
+        });
+    Json(WaitsReply {
+        peers: online.net.peers().connected().len(),
+        waits: waits.collect(),
+    })
 }

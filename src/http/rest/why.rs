@@ -61,7 +61,10 @@ pub(crate) struct OwnerReply {
 
 impl OwnerReply {
     pub(super) fn task_result(task: Option<String>) -> Self {
-        OwnerReply { kind: OwnerKind::TaskResult.as_str().into(), owner: task }
+        OwnerReply {
+            kind: OwnerKind::TaskResult.as_str().into(),
+            owner: task,
+        }
     }
 }
 
@@ -76,7 +79,10 @@ impl From<Owner> for OwnerReply {
             Owner::Followed => ("followed_name", None),
             Owner::Job(job) | Owner::Checkpoint { job, .. } => ("job", Some(job)),
         };
-        OwnerReply { kind: kind.into(), owner }
+        OwnerReply {
+            kind: kind.into(),
+            owner,
+        }
     }
 }
 
@@ -123,30 +129,52 @@ fn inside(cid: &Cid, root: &Cid) -> Option<String> {
 }
 
 async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>, HttpError> {
-    let cid = cid::parse(params.text("cid").ok_or_else(|| HttpError::invalid("'cid' is required"))?)?;
+    let cid = cid::parse(
+        params
+            .text("cid")
+            .ok_or_else(|| HttpError::invalid("'cid' is required"))?,
+    )?;
     let stored = node.repo().blocks().has(&cid).await?;
-    let mut reply = WhyReply { cid: cid.to_string(), stored, ..WhyReply::default() };
+    let mut reply = WhyReply {
+        cid: cid.to_string(),
+        stored,
+        ..WhyReply::default()
+    };
 
     let mut holds = node.content().holds_on(cid).await?;
     holds.extend(node.content().holds_above(cid).await?);
     if holds.len() > MAX_LOCAL_HOLDS {
-        reply.gaps.push(format!("only {MAX_LOCAL_HOLDS} of this node's {} holds are listed", holds.len()));
+        reply.gaps.push(format!(
+            "only {MAX_LOCAL_HOLDS} of this node's {} holds are listed",
+            holds.len()
+        ));
     }
     for hold in holds.into_iter().take(MAX_LOCAL_HOLDS) {
         // The name of a copy is an id that users never see.
         let kind = hold.owner.kind;
-        let owner = Some(hold.owner.name).filter(|name| !name.is_empty() && kind != OwnerKind::ClusterCopy);
-        let owner = OwnerReply { kind: kind.as_str().into(), owner };
-        reply.node.push(NodeHold { owner, inside: inside(&cid, &hold.root) });
+        let owner =
+            Some(hold.owner.name).filter(|name| !name.is_empty() && kind != OwnerKind::ClusterCopy);
+        let owner = OwnerReply {
+            kind: kind.as_str().into(),
+            owner,
+        };
+        reply.node.push(NodeHold {
+            owner,
+            inside: inside(&cid, &hold.root),
+        });
     }
 
     if Cluster::role_on_disk(node.repo().dir())?.is_some() {
         match node.online() {
             Ok(online) => match online.cluster.why(cid).await {
                 Ok(holds) => reply.add_cluster(&online.cluster, &cid, holds).await,
-                Err(error) => reply.gaps.push(format!("the cluster's holds are not listed: {error}")),
+                Err(error) => reply
+                    .gaps
+                    .push(format!("the cluster's holds are not listed: {error}")),
             },
-            Err(_) => reply.gaps.push("the cluster's holds are not listed: start this member's daemon".into()),
+            Err(_) => reply
+                .gaps
+                .push("the cluster's holds are not listed: start this member's daemon".into()),
         }
     }
     Ok(Json(reply))
@@ -156,33 +184,61 @@ impl WhyReply {
     async fn add_cluster(&mut self, cluster: &Cluster, cid: &Cid, holds: ClusterHolds) {
         let mut roots = Vec::from_iter(holds.pins.iter().map(|pin| pin.status.cid));
         roots.extend(holds.results.iter().map(|result| result.root));
-        self.cluster.extend(holds.pins.into_iter().map(|pin| pinned_root(cid, pin)));
+        self.cluster
+            .extend(holds.pins.into_iter().map(|pin| pinned_root(cid, pin)));
 
         for result in holds.results {
             let owner = OwnerReply::task_result(Some(result.task.to_string()));
-            let copy =
-                |peer: String| CopyReply { peer, state: "pinned".into(), reason: None, zone: None, buckets: None };
+            let copy = |peer: String| CopyReply {
+                peer,
+                state: "pinned".into(),
+                reason: None,
+                zone: None,
+                buckets: None,
+            };
             self.cluster.push(HeldRoot {
                 inside: inside(cid, &result.root),
-                holds: vec![ClusterHold { owner, name: None, expires_ms: None, copies: None, replaced_by: None }],
+                holds: vec![ClusterHold {
+                    owner,
+                    name: None,
+                    expires_ms: None,
+                    copies: None,
+                    replaced_by: None,
+                }],
                 target: result.holders.len().max(1) as u32,
-                copies: result.holders.iter().map(|peer| copy(peer.to_string())).collect(),
+                copies: result
+                    .holders
+                    .iter()
+                    .map(|peer| copy(peer.to_string()))
+                    .collect(),
                 parts: None,
                 risk: BucketRisk::default(),
             });
         }
 
         if holds.has_tiers {
-            for (held, roots) in self.cluster.chunks_mut(CONCURRENT_ROOTS).zip(roots.chunks(CONCURRENT_ROOTS)) {
-                join_all(held.iter_mut().zip(roots).map(|(held, root)| held.add_buckets(cluster, *root))).await;
+            for (held, roots) in self
+                .cluster
+                .chunks_mut(CONCURRENT_ROOTS)
+                .zip(roots.chunks(CONCURRENT_ROOTS))
+            {
+                join_all(
+                    held.iter_mut()
+                        .zip(roots)
+                        .map(|(held, root)| held.add_buckets(cluster, *root)),
+                )
+                .await;
             }
         }
 
         if holds.is_cut_off {
-            self.gaps.push("the cluster may have more holds than are listed".into());
+            self.gaps
+                .push("the cluster may have more holds than are listed".into());
         }
         for peer in holds.silent {
-            self.gaps.push(format!("{peer} did not say whether its copies contain the CID"));
+            self.gaps.push(format!(
+                "{peer} did not say whether its copies contain the CID"
+            ));
         }
     }
 }
@@ -198,9 +254,14 @@ fn pinned_root(cid: &Cid, pin: PinDetails) -> HeldRoot {
 
     let mut holds = Vec::new();
     for entry in &pin.entries {
-        let Some(hold) = entry.history().into_iter().rfind(|hold| hold.cid == root) else { continue };
+        let Some(hold) = entry.history().into_iter().rfind(|hold| hold.cid == root) else {
+            continue;
+        };
         let owner = match Owner::parse(&hold.id.owner) {
-            Owner::Followed => OwnerReply { owner: Some(hold.id.key), ..Owner::Followed.into() },
+            Owner::Followed => OwnerReply {
+                owner: Some(hold.id.key),
+                ..Owner::Followed.into()
+            },
             owner => owner.into(),
         };
         holds.push(ClusterHold {

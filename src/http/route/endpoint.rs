@@ -47,19 +47,29 @@ impl Dialect {
 
     /// The media type of JSON lines.
     pub fn lines_type(self) -> &'static str {
-        if self == Dialect::V2 { "application/x-ndjson" } else { "application/json" }
+        if self == Dialect::V2 {
+            "application/x-ndjson"
+        } else {
+            "application/json"
+        }
     }
 }
 
 /// All routes, each behind `access`.
 pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
     // Rows too, so that a caller without a token cannot tell which routes exist.
-    static NO_ROUTE: LazyLock<Route> =
-        LazyLock::new(|| Route::post("(unknown)", Scope::Read, "", error::no_such_route).any_scope());
-    static NO_METHOD: LazyLock<Route> =
-        LazyLock::new(|| Route::post("(unknown)", Scope::Read, "", error::wrong_method).any_scope());
+    static NO_ROUTE: LazyLock<Route> = LazyLock::new(|| {
+        Route::post("(unknown)", Scope::Read, "", error::no_such_route).any_scope()
+    });
+    static NO_METHOD: LazyLock<Route> = LazyLock::new(|| {
+        Route::post("(unknown)", Scope::Read, "", error::wrong_method).any_scope()
+    });
 
-    let endpoint = |route: &'static Route, dialect| Endpoint { route, dialect, access: Some(access.clone()) };
+    let endpoint = |route: &'static Route, dialect| Endpoint {
+        route,
+        dialect,
+        access: Some(access.clone()),
+    };
     let mut router = crate::http::ui::router();
     for route in table() {
         for path in route.paths() {
@@ -74,11 +84,19 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
 
 /// The `wanted` routes below `prefix`, without it, for a program that controls access itself.
 pub(crate) fn unguarded(prefix: &str, wanted: fn(&str) -> bool) -> Router<Node> {
-    table().iter().fold(Router::new(), |router, route| match route.path.strip_prefix(prefix) {
-        Some(path) if wanted(path) => {
-            router.route(path, Endpoint { route, dialect: Dialect::of(route.path), access: None }.on_method())
+    table().iter().fold(Router::new(), |router, route| {
+        match route.path.strip_prefix(prefix) {
+            Some(path) if wanted(path) => router.route(
+                path,
+                Endpoint {
+                    route,
+                    dialect: Dialect::of(route.path),
+                    access: None,
+                }
+                .on_method(),
+            ),
+            _ => router,
         }
-        _ => router,
     })
 }
 
@@ -92,12 +110,19 @@ struct Endpoint {
 
 impl Endpoint {
     fn on_method(self) -> MethodRouter<Node> {
-        on(MethodFilter::try_from(self.route.method.clone()).expect("rows have standard methods"), self)
+        on(
+            MethodFilter::try_from(self.route.method.clone()).expect("rows have standard methods"),
+            self,
+        )
     }
 
     async fn respond(self, request: Request, node: Node) -> Response {
         let mut response = match &self.access {
-            Some(access) => access.serve(self.route, request, |request| self.run(request, node)).await,
+            Some(access) => {
+                access
+                    .serve(self.route, request, |request| self.run(request, node))
+                    .await
+            }
             None => self.run(request, node).await,
         };
         if self.dialect == Dialect::Pinning {
@@ -105,21 +130,33 @@ impl Endpoint {
         }
         // Users' content must never run as a page of the API's origin.
         let headers = response.headers_mut();
-        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static("sandbox"));
+        headers.insert(
+            header::X_CONTENT_TYPE_OPTIONS,
+            HeaderValue::from_static("nosniff"),
+        );
+        headers
+            .entry(header::CONTENT_SECURITY_POLICY)
+            .or_insert(HeaderValue::from_static("sandbox"));
         response.extensions_mut().insert(self.route);
         response
     }
 
     async fn run(&self, mut request: Request, node: Node) -> Response {
         let route = self.route;
-        route.body_limit.map_or(DefaultBodyLimit::disable(), DefaultBodyLimit::max).apply(&mut request);
+        route
+            .body_limit
+            .map_or(DefaultBodyLimit::disable(), DefaultBodyLimit::max)
+            .apply(&mut request);
         match self.dialect {
-            Dialect::Kubo => error::as_kubo(rpc::with_deadline(request, node, &route.handler).await).await,
+            Dialect::Kubo => {
+                error::as_kubo(rpc::with_deadline(request, node, &route.handler).await).await
+            }
             Dialect::V1 | Dialect::Pinning => (route.handler)(request, node).await,
             Dialect::V2 => {
                 let mut response = error::as_v2((route.handler)(request, node).await);
-                if response.status().is_success() && matches!(route.replies[..], [ReplyBody::Lines(_)]) {
+                if response.status().is_success()
+                    && matches!(route.replies[..], [ReplyBody::Lines(_)])
+                {
                     let lines = HeaderValue::from_static(self.dialect.lines_type());
                     response.headers_mut().insert(header::CONTENT_TYPE, lines);
                 }
@@ -133,11 +170,22 @@ impl Handler<(), Node> for Endpoint {
     type Future = BoxFuture<'static, Response>;
 
     fn call(self, request: Request, node: Node) -> Self::Future {
-        let Some(cors) = self.access.as_ref().and_then(|access| access.cors(request.headers())) else {
+        let Some(cors) = self
+            .access
+            .as_ref()
+            .and_then(|access| access.cors(request.headers()))
+        else {
             return self.respond(request, node).boxed();
         };
-        let respond =
-            move |request: Request| self.clone().respond(request, node.clone()).map(Ok::<_, Infallible>).boxed();
-        cors.layer(service_fn(respond)).oneshot(request).unwrap_or_else(|never| match never {}).boxed()
+        let respond = move |request: Request| {
+            self.clone()
+                .respond(request, node.clone())
+                .map(Ok::<_, Infallible>)
+                .boxed()
+        };
+        cors.layer(service_fn(respond))
+            .oneshot(request)
+            .unwrap_or_else(|never| match never {})
+            .boxed()
     }
 }

@@ -35,7 +35,8 @@ pub(crate) type Group = (&'static str, fn() -> Vec<Route>);
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// One type for all handlers: axum compiles some sixty functions for each type of handler.
-pub(super) type BoxedHandler = Box<dyn Fn(Request, Node) -> BoxFuture<'static, Response> + Send + Sync>;
+pub(super) type BoxedHandler =
+    Box<dyn Fn(Request, Node) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// The body of a request.
 #[derive(Clone, Copy)]
@@ -89,34 +90,58 @@ pub(crate) struct Route {
 pub(crate) fn table() -> &'static [Route] {
     static TABLE: LazyLock<Vec<Route>> = LazyLock::new(|| {
         let groups = rest::GROUPS.iter().chain(rpc::GROUPS);
-        groups.flat_map(|&(group, rows)| rows().into_iter().map(move |row| Route { group, ..row })).collect()
+        groups
+            .flat_map(|&(group, rows)| rows().into_iter().map(move |row| Route { group, ..row }))
+            .collect()
     });
     &TABLE
 }
 
 impl Route {
     /// A route for GET and HEAD.
-    pub fn get<H, T: 'static, A>(path: &'static str, scope: Scope, summary: &'static str, handler: H) -> Route
+    pub fn get<H, T: 'static, A>(
+        path: &'static str,
+        scope: Scope,
+        summary: &'static str,
+        handler: H,
+    ) -> Route
     where
         H: Handler<T, Node> + Signature<A>,
     {
-        Route { method: Method::GET, ..Route::post(path, scope, summary, handler) }
+        Route {
+            method: Method::GET,
+            ..Route::post(path, scope, summary, handler)
+        }
     }
 
     /// A route for DELETE.
-    pub fn delete<H, T: 'static, A>(path: &'static str, scope: Scope, summary: &'static str, handler: H) -> Route
+    pub fn delete<H, T: 'static, A>(
+        path: &'static str,
+        scope: Scope,
+        summary: &'static str,
+        handler: H,
+    ) -> Route
     where
         H: Handler<T, Node> + Signature<A>,
     {
-        Route { method: Method::DELETE, ..Route::post(path, scope, summary, handler) }
+        Route {
+            method: Method::DELETE,
+            ..Route::post(path, scope, summary, handler)
+        }
     }
 
     /// A route for POST.
-    pub fn post<H, T: 'static, A>(path: &'static str, scope: Scope, summary: &'static str, handler: H) -> Route
+    pub fn post<H, T: 'static, A>(
+        path: &'static str,
+        scope: Scope,
+        summary: &'static str,
+        handler: H,
+    ) -> Route
     where
         H: Handler<T, Node> + Signature<A>,
     {
-        let handler: BoxedHandler = Box::new(move |request, node| Box::pin(handler.clone().call(request, node)));
+        let handler: BoxedHandler =
+            Box::new(move |request, node| Box::pin(handler.clone().call(request, node)));
         Route::new(path, scope, summary, H::body(), H::reply(), handler)
     }
 
@@ -143,14 +168,21 @@ impl Route {
             is_public: false,
             is_audited: scope != Scope::Read,
             has_secret_args: false,
-            body_limit: Some(if Dialect::of(path) == Dialect::Kubo { ARGS_BYTES } else { BODY_LIMIT_BYTES }),
+            body_limit: Some(if Dialect::of(path) == Dialect::Kubo {
+                ARGS_BYTES
+            } else {
+                BODY_LIMIT_BYTES
+            }),
             handler,
         }
     }
 
     /// The paths at which it is served, the newest last.
     pub fn paths(&self) -> impl Iterator<Item = String> {
-        let v2 = self.path.strip_prefix("/api/v1/").map(|rest| format!("/api/v2/{rest}"));
+        let v2 = self
+            .path
+            .strip_prefix("/api/v1/")
+            .map(|rest| format!("/api/v2/{rest}"));
         std::iter::once(self.path.to_owned()).chain(v2)
     }
 
@@ -162,7 +194,11 @@ impl Route {
         if self.scopes == Scope::ALL {
             return "any".into();
         }
-        self.scopes.iter().map(|scope| scope.as_str()).collect::<Vec<_>>().join(" or ")
+        self.scopes
+            .iter()
+            .map(|scope| scope.as_str())
+            .collect::<Vec<_>>()
+            .join(" or ")
     }
 
     /// Admits tokens of another scope too.
@@ -173,27 +209,43 @@ impl Route {
 
     /// Admits every valid token.
     pub fn any_scope(self) -> Route {
-        Route { scopes: Scope::ALL.into(), ..self }
+        Route {
+            scopes: Scope::ALL.into(),
+            ..self
+        }
     }
 
     /// Admits every caller, without a token and from any web page. It must reveal and change nothing.
     pub fn public(self) -> Route {
-        Route { is_public: true, scopes: Vec::new(), ..self }
+        Route {
+            is_public: true,
+            scopes: Vec::new(),
+            ..self
+        }
     }
 
     /// Tells a caller without its scope that the node is alive, and nothing else.
     pub fn liveness(self) -> Route {
-        Route { is_liveness: true, ..self }
+        Route {
+            is_liveness: true,
+            ..self
+        }
     }
 
     /// Keeps a route that changes nothing and returns no secret out of the audit log.
     pub fn unaudited(self) -> Route {
-        Route { is_audited: false, ..self }
+        Route {
+            is_audited: false,
+            ..self
+        }
     }
 
     /// Keeps all but the first `arg` out of the audit log.
     pub fn secret_args(self) -> Route {
-        Route { has_secret_args: true, ..self }
+        Route {
+            has_secret_args: true,
+            ..self
+        }
     }
 
     /// Appends to its description.
@@ -204,16 +256,25 @@ impl Route {
 
     /// Lifts the body limit, for a handler that streams the body. `api.max_body` still applies.
     pub fn upload(self) -> Route {
-        Route { body_limit: None, ..self }
+        Route {
+            body_limit: None,
+            ..self
+        }
     }
 
     pub fn body_limit(self, bytes: usize) -> Route {
-        Route { body_limit: Some(bytes), ..self }
+        Route {
+            body_limit: Some(bytes),
+            ..self
+        }
     }
 
     /// Marks a stream that has no end.
     pub fn endless(self) -> Route {
-        Route { is_endless: true, ..self }
+        Route {
+            is_endless: true,
+            ..self
+        }
     }
 }
 
@@ -228,7 +289,8 @@ impl Route {
     }
 
     pub fn events<T: JsonSchema>(self) -> Route {
-        self.reply(ReplyBody::Events(SchemaGenerator::subschema_for::<T>)).endless()
+        self.reply(ReplyBody::Events(SchemaGenerator::subschema_for::<T>))
+            .endless()
     }
 
     pub fn bytes(self, media_type: &'static str) -> Route {

@@ -29,7 +29,12 @@ pub(crate) enum ParamType {
 impl Param {
     /// An optional parameter.
     pub const fn new(name: &'static str, kind: ParamType, about: &'static str) -> Param {
-        Param { name, about, kind, is_required: false }
+        Param {
+            name,
+            about,
+            kind,
+            is_required: false,
+        }
     }
 }
 
@@ -64,7 +69,12 @@ impl Route {
         self.param(name, ParamType::Duration, about)
     }
 
-    pub fn choice(self, name: &'static str, values: &'static [&'static str], about: &'static str) -> Route {
+    pub fn choice(
+        self,
+        name: &'static str,
+        values: &'static [&'static str],
+        about: &'static str,
+    ) -> Route {
         self.param(name, ParamType::Choice(values), about)
     }
 
@@ -79,7 +89,10 @@ impl Route {
     }
 
     fn require_last(mut self, is_required: bool) -> Route {
-        self.params.last_mut().expect("a parameter comes first").is_required = is_required;
+        self.params
+            .last_mut()
+            .expect("a parameter comes first")
+            .is_required = is_required;
         self
     }
 

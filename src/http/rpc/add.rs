@@ -55,7 +55,10 @@ pub async fn add(
     let silent = params.flag("silent")?.unwrap_or(false);
     let (wrapped, text) = (options.wrap, params.cid_text()?);
     let to_files = to_files(&params, &options)?;
-    let pusher = params.flag("for-push")?.unwrap_or(false).then(|| node.clone());
+    let pusher = params
+        .flag("for-push")?
+        .unwrap_or(false)
+        .then(|| node.clone());
     // `roots-only` is not in Kubo: it omits the events of files below the roots.
     options.news = match (params.flag("roots-only")?.unwrap_or(false), progress) {
         (true, _) => AddEventFilter::Roots,
@@ -64,38 +67,58 @@ pub async fn add(
     };
     let lines = ReceiverStream::new(events).filter_map(move |event| {
         let line = match event {
-            Event::Progress { path, bytes } if progress => {
-                Some(AddEvent { name: path, bytes: Some(bytes), ..AddEvent::default() })
-            }
+            Event::Progress { path, bytes } if progress => Some(AddEvent {
+                name: path,
+                bytes: Some(bytes),
+                ..AddEvent::default()
+            }),
             Event::Added(added) if !silent => Some(line(*added, wrapped, text)),
             _ => None,
         };
         ready(line.map(Ok))
     });
     let (client, pieces) = mpsc::channel(1);
-    let (mut backlog, early) =
-        (Backlog::new(node.repo().clone(), client), backlog::may_respond_early(version, &headers));
+    let (mut backlog, early) = (
+        Backlog::new(node.repo().clone(), client),
+        backlog::may_respond_early(version, &headers),
+    );
     let lines = reply::json_lines(lines).boxed();
     let adding = async move {
-        let (added, kept) = tokio::join!(run(content, options, form, to_files, pusher), backlog.fill(lines, early));
+        let (added, kept) = tokio::join!(
+            run(content, options, form, to_files, pusher),
+            backlog.fill(lines, early)
+        );
         kept?;
         backlog.drain().await?;
         added
     };
-    node.tasks().spawn("add", async move { drop(ending.send(adding.await)) });
+    node.tasks()
+        .spawn("add", async move { drop(ending.send(adding.await)) });
     // The outcome follows the last event. A dropped sender means that the daemon has aborted the import.
     let ended = stream::once(end).filter_map(|ended| {
         let outcome = ended.unwrap_or_else(|_| Err(HttpError::stopping()));
         ready(outcome.err().map(Err))
     });
-    reply::stream(reply::StreamType::Lines, params.trailers, ReceiverStream::new(pieces).map(Ok).chain(ended).boxed())
-        .await
+    reply::stream(
+        reply::StreamType::Lines,
+        params.trailers,
+        ReceiverStream::new(pieces).map(Ok).chain(ended).boxed(),
+    )
+    .await
 }
 
 fn line(added: Added, wrapped: bool, text: CidText) -> AddEvent {
     // As in Kubo, unnamed content is named by its CID, and the wrapping directory has no name.
-    let name = if added.path.is_empty() && !wrapped { added.cid.to_string() } else { added.path };
-    let mode = added.attributes.mode.filter(|mode| *mode != 0).map(|mode| format!("0{mode:o}"));
+    let name = if added.path.is_empty() && !wrapped {
+        added.cid.to_string()
+    } else {
+        added.path
+    };
+    let mode = added
+        .attributes
+        .mode
+        .filter(|mode| *mode != 0)
+        .map(|mode| format!("0{mode:o}"));
     let (mtime, nanos) = added.attributes.mtime.unzip();
     AddEvent {
         name,
@@ -116,7 +139,8 @@ async fn run(
     pusher: Option<Node>,
 ) -> Result<(), HttpError> {
     // Protects blocks from garbage collection until the files tree or a push holds them.
-    let _adding = (to_files.is_some() || pusher.is_some()).then(|| content.repo().blocks().adding());
+    let _adding =
+        (to_files.is_some() || pusher.is_some()).then(|| content.repo().blocks().adding());
     let mut tree = content.add_tree(options.clone())?;
     let (mut any, mut named) = (false, options.wrap);
     while let Some(part) = form.next_part().await? {
@@ -144,8 +168,7 @@ async fn run(
             _ if path.is_empty() => {
                 content.add_stream(part.pieces(), options.clone()).await?;
                 if to_files.is_some() {
-                    let why =
-                        "to-files: content without a name cannot be put into the files tree; name it with --stdin-name";
+                    let why = "to-files: content without a name cannot be put into the files tree; name it with --stdin-name";
                     return Err(HttpError::invalid(why));
                 }
             }
@@ -179,17 +202,33 @@ fn check_root_name(path: &[u8]) -> Result<(), HttpError> {
     let name = path.split(|byte| *byte == b'/').next().unwrap_or_default();
     str::from_utf8(name).map(drop).map_err(|_| {
         let name = name.escape_ascii();
-        HttpError::invalid(format!("to-files: the name {name} is not UTF-8; give a path that ends with a new name"))
+        HttpError::invalid(format!(
+            "to-files: the name {name} is not UTF-8; give a path that ends with a new name"
+        ))
     })
 }
 
 /// Copies a root into the files tree: into `to` when it ends with a slash, else to the path `to`.
-pub async fn copy_to_files(content: &Content, root: Cid, name: &str, to: &FilesPath) -> Result<(), HttpError> {
-    let to = if to.names_directory() { to.join(name) } else { to.clone() };
-    content.files().cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true).await.map_err(|error| {
-        let why = format!("to-files: {name} is added as {root}, but cannot be copied there: {error}");
-        HttpError::new(error.kind(), why)
-    })?;
+pub async fn copy_to_files(
+    content: &Content,
+    root: Cid,
+    name: &str,
+    to: &FilesPath,
+) -> Result<(), HttpError> {
+    let to = if to.names_directory() {
+        to.join(name)
+    } else {
+        to.clone()
+    };
+    content
+        .files()
+        .cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true)
+        .await
+        .map_err(|error| {
+            let why =
+                format!("to-files: {name} is added as {root}, but cannot be copied there: {error}");
+            HttpError::new(error.kind(), why)
+        })?;
     Ok(())
 }
 
@@ -197,7 +236,9 @@ async fn read_symlink_target(mut part: Part<'_>) -> Result<Vec<u8>, HttpError> {
     let mut out = Vec::new();
     while let Some(piece) = part.chunk().await? {
         if out.len() + piece.len() > MAX_TARGET_BYTES {
-            return Err(HttpError::invalid("a symlink's target is over 4096 bytes long"));
+            return Err(HttpError::invalid(
+                "a symlink's target is over 4096 bytes long",
+            ));
         }
         out.extend_from_slice(&piece);
     }
@@ -208,12 +249,18 @@ async fn read_symlink_target(mut part: Part<'_>) -> Result<Vec<u8>, HttpError> {
 pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
     for refused in ["nocopy", "fscache"] {
         if params.flag(refused)? == Some(true) {
-            let why = "this node keeps every block in its own store and has no filestore; leave it out";
-            return Err(HttpError::invalid(format!("add does not support --{refused}: {why}")));
+            let why =
+                "this node keeps every block in its own store and has no filestore; leave it out";
+            return Err(HttpError::invalid(format!(
+                "add does not support --{refused}: {why}"
+            )));
         }
     }
-    let conflict =
-        |one: &str, other: &str| Err(HttpError::invalid(format!("{one} and {other} options are not compatible")));
+    let conflict = |one: &str, other: &str| {
+        Err(HttpError::invalid(format!(
+            "{one} and {other} options are not compatible"
+        )))
+    };
     let given = |name: &str| params.text(name).filter(|text| !text.is_empty());
     let only_hash = params.flag("only-hash")?.unwrap_or(false);
     let wrap = params.flag("wrap-with-directory")?.unwrap_or(false);
@@ -221,9 +268,14 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
     if given("pin-name").is_some() && !pin {
         return conflict("pin-name", "pin=false");
     }
-    let set = Attributes { mode: mode(params)?, mtime: mtime(params)? };
-    let (preserve_mode, preserve_mtime) =
-        (params.flag("preserve-mode")?.unwrap_or(false), params.flag("preserve-mtime")?.unwrap_or(false));
+    let set = Attributes {
+        mode: mode(params)?,
+        mtime: mtime(params)?,
+    };
+    let (preserve_mode, preserve_mtime) = (
+        params.flag("preserve-mode")?.unwrap_or(false),
+        params.flag("preserve-mtime")?.unwrap_or(false),
+    );
     let has_attributes = preserve_mode || preserve_mtime || !set.is_empty();
     // Accepted and ignored: roots are always announced in the background.
     for accepted in ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"] {
@@ -245,17 +297,32 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
 
 /// The `to-files` path in the files tree; empty means the root.
 pub fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPath>, HttpError> {
-    let Some(path) = params.text("to-files") else { return Ok(None) };
-    for (other, given) in [("only-hash", options.only_hash), ("wrap-with-directory", options.wrap)] {
+    let Some(path) = params.text("to-files") else {
+        return Ok(None);
+    };
+    for (other, given) in [
+        ("only-hash", options.only_hash),
+        ("wrap-with-directory", options.wrap),
+    ] {
         if given {
-            return Err(HttpError::invalid(format!("{other} and to-files options are not compatible")));
+            return Err(HttpError::invalid(format!(
+                "{other} and to-files options are not compatible"
+            )));
         }
     }
-    Ok(Some(FilesPath::parse(if path.is_empty() { "/" } else { path })?))
+    Ok(Some(FilesPath::parse(if path.is_empty() {
+        "/"
+    } else {
+        path
+    })?))
 }
 
 /// The parameters that determine the CIDs.
-fn import_params(params: &Params, import: &ImportParams, has_attributes: bool) -> Result<ImportParams, HttpError> {
+fn import_params(
+    params: &Params,
+    import: &ImportParams,
+    has_attributes: bool,
+) -> Result<ImportParams, HttpError> {
     let given = |name: &str| params.text(name).filter(|text| !text.is_empty());
     let mut out = match given("profile") {
         Some(profile) => ImportParams::profile(profile)?,
@@ -270,7 +337,11 @@ fn import_params(params: &Params, import: &ImportParams, has_attributes: bool) -
     match params.number::<u8>("cid-version")? {
         Some(version) => {
             out.cid_version = version;
-            out.raw_leaves = if has_profile { out.raw_leaves } else { version > 0 };
+            out.raw_leaves = if has_profile {
+                out.raw_leaves
+            } else {
+                version > 0
+            };
         }
         None if out.hash != Hash::Sha2_256 && out.cid_version == 0 => {
             out.cid_version = 1;
@@ -280,7 +351,8 @@ fn import_params(params: &Params, import: &ImportParams, has_attributes: bool) -
     }
     match params.flag("raw-leaves")? {
         Some(true) if has_attributes => {
-            let why = "raw-leaves can't be used with UnixFS metadata like mode or modification time";
+            let why =
+                "raw-leaves can't be used with UnixFS metadata like mode or modification time";
             return Err(HttpError::invalid(why));
         }
         Some(raw) => out.raw_leaves = raw,
@@ -306,8 +378,13 @@ fn import_params(params: &Params, import: &ImportParams, has_attributes: bool) -
         out.hamt_fanout = fanout;
     }
     if let Some(inline) = params.flag("inline")? {
-        out.inline =
-            inline.then(|| params.number("inline-limit").map(|n| n.unwrap_or(DEFAULT_INLINE_BYTES))).transpose()?;
+        out.inline = inline
+            .then(|| {
+                params
+                    .number("inline-limit")
+                    .map(|n| n.unwrap_or(DEFAULT_INLINE_BYTES))
+            })
+            .transpose()?;
     }
     out.validate()?;
     Ok(out)
@@ -315,10 +392,15 @@ fn import_params(params: &Params, import: &ImportParams, has_attributes: bool) -
 
 /// The `mode` for all files; 0 means unset. One with file-type bits only, in Go's notation, means a mode of 0.
 fn mode(params: &Params) -> Result<Option<u32>, HttpError> {
-    let Some(text) = params.text("mode").filter(|text| !text.is_empty()) else { return Ok(None) };
+    let Some(text) = params.text("mode").filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
     let bad = || HttpError::invalid(format!("mode={text} is not a mode; write it as 0644"));
     // Go's notation: a leading 0 or 0o means octal digits.
-    let mode = match (text.strip_prefix("0x"), text.strip_prefix("0o").or(text.strip_prefix('0'))) {
+    let mode = match (
+        text.strip_prefix("0x"),
+        text.strip_prefix("0o").or(text.strip_prefix('0')),
+    ) {
         (Some(digits), _) => u32::from_str_radix(digits, 16).map_err(|_| bad())?,
         (None, Some("")) => 0,
         (None, Some(digits)) => u32::from_str_radix(digits, 8).map_err(|_| bad())?,
@@ -329,14 +411,23 @@ fn mode(params: &Params) -> Result<Option<u32>, HttpError> {
 
 /// The `mtime` for all files; 0 seconds mean unset.
 fn mtime(params: &Params) -> Result<Option<(i64, u32)>, HttpError> {
-    let seconds = params.number::<i64>("mtime")?.filter(|seconds| *seconds != 0);
-    let nanos = params.number::<u32>("mtime-nsecs")?.filter(|nanos| *nanos != 0);
+    let seconds = params
+        .number::<i64>("mtime")?
+        .filter(|seconds| *seconds != 0);
+    let nanos = params
+        .number::<u32>("mtime-nsecs")?
+        .filter(|nanos| *nanos != 0);
     match (seconds, nanos) {
-        (None, Some(_)) => Err(HttpError::invalid("option \"mtime-nsecs\" requires \"mtime\" to be provided as well")),
+        (None, Some(_)) => Err(HttpError::invalid(
+            "option \"mtime-nsecs\" requires \"mtime\" to be provided as well",
+        )),
         // Nanoseconds beyond a second are carried over.
         (Some(seconds), nanos) => {
             let nanos = nanos.unwrap_or(0);
-            Ok(Some((seconds.saturating_add(i64::from(nanos / 1_000_000_000)), nanos % 1_000_000_000)))
+            Ok(Some((
+                seconds.saturating_add(i64::from(nanos / 1_000_000_000)),
+                nanos % 1_000_000_000,
+            )))
         }
         (None, None) => Ok(None),
     }
@@ -349,7 +440,11 @@ mod tests {
     use super::*;
 
     async fn params(query: &str) -> Params {
-        let (mut parts, ()) = Request::builder().uri(format!("/add?{query}")).body(()).unwrap().into_parts();
+        let (mut parts, ()) = Request::builder()
+            .uri(format!("/add?{query}"))
+            .body(())
+            .unwrap()
+            .into_parts();
         Params::from_request_parts(&mut parts, &()).await.unwrap()
     }
 
@@ -363,10 +458,19 @@ mod tests {
             ("profile=unixfs-v0-2015&cid-version=1", 1, false),
             ("profile=unixfs-v1-2025&cid-version=0", 0, true),
             ("profile=unixfs-v1-2025", 1, true),
-            ("profile=unixfs-v1-2025&cid-version=0&raw-leaves=false", 0, false),
+            (
+                "profile=unixfs-v1-2025&cid-version=0&raw-leaves=false",
+                0,
+                false,
+            ),
         ] {
-            let params = import_params(&params(query).await, &ImportParams::default(), false).unwrap();
-            assert_eq!((params.cid_version, params.raw_leaves), (version, raw_leaves), "{query}");
+            let params =
+                import_params(&params(query).await, &ImportParams::default(), false).unwrap();
+            assert_eq!(
+                (params.cid_version, params.raw_leaves),
+                (version, raw_leaves),
+                "{query}"
+            );
         }
     }
 
@@ -381,17 +485,30 @@ mod tests {
             // Set, so it overrides the mode of each file, but without permission bits.
             ("06000", Some(0)),
         ] {
-            assert_eq!(mode(&params(&format!("mode={text}")).await).unwrap(), read, "{text}");
+            assert_eq!(
+                mode(&params(&format!("mode={text}")).await).unwrap(),
+                read,
+                "{text}"
+            );
         }
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_interrupted_add_ends_with_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        let node = Node::builder().repo(dir.path()).offline().start().await.unwrap();
+        let node = Node::builder()
+            .repo(dir.path())
+            .offline()
+            .start()
+            .await
+            .unwrap();
         node.tasks().stop();
         let client = crate::http::Client::in_process(node.clone());
-        let refused = client.add_bytes(b"a file", &Default::default()).await.unwrap_err().to_string();
+        let refused = client
+            .add_bytes(b"a file", &Default::default())
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("stopping"), "{refused}");
         node.stop().await;
     }

@@ -86,15 +86,27 @@ async fn peer(node: &Node, text: &str) -> Result<PeerId, HttpError> {
 }
 
 /// The blocks that this node, or another peer, wants.
-pub async fn wantlist(State(node): State<Node>, params: Params) -> Result<Json<KeysReply>, HttpError> {
+pub async fn wantlist(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<KeysReply>, HttpError> {
     let exchange = &node.online()?.exchange;
-    let of = params.text("peer").or(params.text("p")).filter(|text| !text.is_empty());
-    let of = if let Some(text) = of { Some(peer(&node, text).await?) } else { None };
+    let of = params
+        .text("peer")
+        .or(params.text("p"))
+        .filter(|text| !text.is_empty());
+    let of = if let Some(text) = of {
+        Some(peer(&node, text).await?)
+    } else {
+        None
+    };
     let wanted = match of.filter(|peer| *peer != node.peer_id()) {
         Some(peer) => exchange.wantlist_of(&peer),
         None => exchange.wantlist(MAX_WANTS),
     };
-    Ok(Json(KeysReply { keys: links(wanted, &params.cid_text()?) }))
+    Ok(Json(KeysReply {
+        keys: links(wanted, &params.cid_text()?),
+    }))
 }
 
 /// The reply of `bitswap/ledger`.
@@ -114,7 +126,10 @@ pub struct LedgerReply {
 }
 
 /// The Bitswap traffic with a peer.
-pub async fn ledger(State(node): State<Node>, Args(params): Args) -> Result<Json<LedgerReply>, HttpError> {
+pub async fn ledger(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<LedgerReply>, HttpError> {
     let peer = peer(&node, params.arg("peer")?).await?;
     let ledger = node.online()?.exchange.ledger(&peer);
     Ok(Json(LedgerReply {

@@ -21,25 +21,43 @@ use crate::{
 };
 
 /// Returns the bytes of a block.
-pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn get(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let cid = content.resolve_path(&params.path()?).await?.cid;
-    reply::stream(StreamType::Block, params.trailers, reply::once(content.block_reader(cid).get(&cid).await?)).await
+    reply::stream(
+        StreamType::Block,
+        params.trailers,
+        reply::once(content.block_reader(cid).get(&cid).await?),
+    )
+    .await
 }
 
 /// Returns the size of a block.
-pub async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Json<BlockReply>, HttpError> {
+pub async fn stat(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<BlockReply>, HttpError> {
     let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
     let content = content(&node, &params)?;
     let cid = content.resolve_path(&params.path()?).await?.cid;
     let size = content.block_stat(&cid).await?;
-    Ok(Json(BlockReply { key: text.of(&cid), size }))
+    Ok(Json(BlockReply {
+        key: text.of(&cid),
+        size,
+    }))
 }
 
 /// Stores each part of the form as a block; one JSON line for each.
-pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Result<Response<Body>, HttpError> {
+pub async fn put(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Response<Body>, HttpError> {
     let format = format(&params)?;
     let text = params.cid_text()?;
     let pin = params.flag("pin")?.unwrap_or(false);
@@ -51,7 +69,10 @@ pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Re
         let size = data.len() as u64;
         let cid = content.store_block(data, format).await?;
         cids.push(cid);
-        lines.push(Ok(reply::line(&BlockReply { key: text.of(&cid), size })));
+        lines.push(Ok(reply::line(&BlockReply {
+            key: text.of(&cid),
+            size,
+        })));
     }
     if lines.is_empty() {
         return Err(form::missing("data"));
@@ -61,10 +82,16 @@ pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Re
 }
 
 /// Removes blocks that are not pinned; one JSON line for each.
-pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn remove(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
-    let (force, quiet) = (params.flag("force")?.unwrap_or(false), params.flag("quiet")?.unwrap_or(false));
+    let (force, quiet) = (
+        params.flag("force")?.unwrap_or(false),
+        params.flag("quiet")?.unwrap_or(false),
+    );
     let content = content(&node, &params)?;
     params.arg("cid")?;
     let mut cids = Vec::new();
@@ -72,11 +99,19 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Resp
         cids.push(content.resolve_path(&DagPath::parse(arg)?).await?.cid);
     }
     let removed = content.block_remove(&cids, force).await?;
-    let lines = cids.into_iter().zip(removed).filter_map(move |(cid, removed)| {
-        let error = removed.err().map(|e| e.to_string()).unwrap_or_default();
-        let listed = !quiet || !error.is_empty();
-        listed.then(|| Ok(reply::line(&Removed { hash: text.of(&cid), error })))
-    });
+    let lines = cids
+        .into_iter()
+        .zip(removed)
+        .filter_map(move |(cid, removed)| {
+            let error = removed.err().map(|e| e.to_string()).unwrap_or_default();
+            let listed = !quiet || !error.is_empty();
+            listed.then(|| {
+                Ok(reply::line(&Removed {
+                    hash: text.of(&cid),
+                    error,
+                }))
+            })
+        });
     reply::stream(StreamType::Lines, params.trailers, stream::iter(lines)).await
 }
 
@@ -87,10 +122,16 @@ fn format(params: &Params) -> Result<BlockFormat, HttpError> {
         .number::<i64>("mhlen")?
         .is_some_and(|n| n != -1 && hash.digest(b"").is_ok_and(|d| i64::from(d.size()) != n))
     {
-        return Err(HttpError::invalid("mhlen: shortened digests are not made; leave it out"));
+        return Err(HttpError::invalid(
+            "mhlen: shortened digests are not made; leave it out",
+        ));
     }
     let named = |name: &str| {
-        let unknown = || HttpError::invalid(format!("codec '{name}' is not known; 'cid codecs' lists them"));
+        let unknown = || {
+            HttpError::invalid(format!(
+                "codec '{name}' is not known; 'cid codecs' lists them"
+            ))
+        };
         names::codec_named(name).ok_or_else(unknown)
     };
     // `format` is the deprecated option: "v0" and "protobuf" mean DAG-PB, "cbor" means DAG-CBOR.
@@ -108,5 +149,9 @@ fn format(params: &Params) -> Result<BlockFormat, HttpError> {
         (Some("cbor"), _) => (Codec::DagCbor, 1),
         (Some(name), _) | (None, name) => (named(name)?, 1),
     };
-    Ok(BlockFormat { codec, hash, version })
+    Ok(BlockFormat {
+        codec,
+        hash,
+        version,
+    })
 }

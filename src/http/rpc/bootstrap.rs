@@ -38,9 +38,15 @@ pub async fn list(State(node): State<Node>) -> Result<Json<BootstrapReply>, Http
 }
 
 /// Adds peers; `default` stands for those of the public network.
-pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<BootstrapReply>, HttpError> {
+pub async fn add(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<BootstrapReply>, HttpError> {
     params.arg("peer")?;
-    let added = params.parse_args(|text| parse(std::iter::once(text))).await?.concat();
+    let added = params
+        .parse_args(|text| parse(std::iter::once(text)))
+        .await?
+        .concat();
     append(&node, added).await
 }
 
@@ -51,7 +57,8 @@ pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Mult
             added.extend(public_bootstrap_peers());
             continue;
         }
-        let address: Multiaddr = id_text::decode(text).map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
+        let address: Multiaddr =
+            id_text::decode(text).map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
         if !matches!(address.iter().skip(1).last(), Some(Protocol::P2p(_))) {
             let how = "give an address that ends in /p2p/PEER, such as /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...";
             return Err(HttpError::invalid(format!("'{text}' names no peer; {how}")));
@@ -64,7 +71,8 @@ pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Mult
 async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapReply>, HttpError> {
     heavy::step(added.iter().map(Multiaddr::len).sum()).await;
     let reply = reply(&added);
-    node.change_bootstrap_peers(|peers| peers.extend(added)).await?;
+    node.change_bootstrap_peers(|peers| peers.extend(added))
+        .await?;
     Ok(reply)
 }
 
@@ -74,7 +82,10 @@ pub async fn add_default(State(node): State<Node>) -> Result<Json<BootstrapReply
 }
 
 /// Removes peers: addresses, or `/p2p/PEER` for all addresses of one.
-pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json<BootstrapReply>, HttpError> {
+pub async fn remove(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<BootstrapReply>, HttpError> {
     if params.flag("all")?.unwrap_or(false) {
         return remove_all(State(node)).await;
     }
@@ -84,18 +95,31 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         heavy::step(text.len()).await;
         given.insert(match id_text::decode::<Multiaddr>(text) {
             // The settings may list an address without a peer.
-            Ok(address) if now.contains(&address) || matches!(address.iter().last(), Some(Protocol::P2p(_))) => address,
+            Ok(address)
+                if now.contains(&address)
+                    || matches!(address.iter().last(), Some(Protocol::P2p(_))) =>
+            {
+                address
+            }
             _ => Protocol::P2p(peer_in(text)?).into(),
         });
     }
     let listed = move |peer: &Multiaddr| {
-        given.contains(peer) || peer.iter().last().is_some_and(|id| given.contains(&Multiaddr::from(id)))
+        given.contains(peer)
+            || peer
+                .iter()
+                .last()
+                .is_some_and(|id| given.contains(&Multiaddr::from(id)))
     };
     // Without a change no file is written, which would replace the profile's defaults.
     if !now.iter().any(&listed) {
         return Ok(reply(&[]));
     }
-    let remove = move |peers: &mut Vec<Multiaddr>| peers.extract_if(.., |peer| listed(peer)).collect::<Vec<_>>();
+    let remove = move |peers: &mut Vec<Multiaddr>| {
+        peers
+            .extract_if(.., |peer| listed(peer))
+            .collect::<Vec<_>>()
+    };
     Ok(reply(&node.change_bootstrap_peers(remove).await?))
 }
 

@@ -32,26 +32,60 @@ struct PinStatusPage {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/cluster/peers", Scope::Read, "List masters and workers", rest::member_names::peers),
-        Route::post("/api/v0/cluster/pins", Scope::Read, "List a page of the cluster's pins", cluster_pins::list)
-            .text("after", "`next` of the page before"),
-        Route::post("/api/v0/cluster/status", Scope::Read, "Show where the copies of pins are", status)
-            .args("CIDs or paths; without any, a page of all pins")
-            .optional()
-            .text("after", "`next` of the page before"),
-        Route::post("/api/v0/cluster/pin/add", Scope::Write, "Pin in the cluster", add)
-            .args("CIDs or paths")
-            .number("replication", "Number of copies; by default that of the cluster's settings")
-            .number("replication-min", "Their minimum")
-            .number("replication-max", "Their maximum"),
-        Route::post("/api/v0/cluster/pin/rm", Scope::Write, "Remove pins of the cluster", remove).args("CIDs or paths"),
+        Route::post(
+            "/api/v0/cluster/peers",
+            Scope::Read,
+            "List masters and workers",
+            rest::member_names::peers,
+        ),
+        Route::post(
+            "/api/v0/cluster/pins",
+            Scope::Read,
+            "List a page of the cluster's pins",
+            cluster_pins::list,
+        )
+        .text("after", "`next` of the page before"),
+        Route::post(
+            "/api/v0/cluster/status",
+            Scope::Read,
+            "Show where the copies of pins are",
+            status,
+        )
+        .args("CIDs or paths; without any, a page of all pins")
+        .optional()
+        .text("after", "`next` of the page before"),
+        Route::post(
+            "/api/v0/cluster/pin/add",
+            Scope::Write,
+            "Pin in the cluster",
+            add,
+        )
+        .args("CIDs or paths")
+        .number(
+            "replication",
+            "Number of copies; by default that of the cluster's settings",
+        )
+        .number("replication-min", "Their minimum")
+        .number("replication-max", "Their maximum"),
+        Route::post(
+            "/api/v0/cluster/pin/rm",
+            Scope::Write,
+            "Remove pins of the cluster",
+            remove,
+        )
+        .args("CIDs or paths"),
     ]
 }
 
 async fn roots(node: &Node, params: &Params) -> Result<Vec<Cid>, HttpError> {
     params.arg("ipfs-path")?;
     let content = &content(node, params)?;
-    Ok(resolve_all(params, |path| async move { content.resolve(&path).await }).await?.try_collect().await?)
+    Ok(
+        resolve_all(params, |path| async move { content.resolve(&path).await })
+            .await?
+            .try_collect()
+            .await?,
+    )
 }
 
 async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>, HttpError> {
@@ -70,7 +104,10 @@ async fn add(node: State<Node>, Args(params): Args) -> Result<Json<ClusterPinsRe
     cluster_pins::add(node, request).await
 }
 
-async fn remove(node: State<Node>, Args(params): Args) -> Result<Json<ClusterPinsReply>, HttpError> {
+async fn remove(
+    node: State<Node>,
+    Args(params): Args,
+) -> Result<Json<ClusterPinsReply>, HttpError> {
     let request = request(&node, &params).await?;
     cluster_pins::remove(node, request).await
 }
@@ -81,14 +118,30 @@ async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>
         (roots(&node, &params).await?, None)
     } else {
         let Json(page) = cluster_pins::list(node.clone(), params).await?;
-        (page.cids.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?, page.next)
+        (
+            page.cids
+                .iter()
+                .map(|text| cid::parse(text))
+                .collect::<Result<_, _>>()?,
+            page.next,
+        )
     };
     let look = |cid: Cid| async move {
         match cluster.pin_status(cid).await? {
-            None if are_named => Err(HttpError::new(Kind::NotFound, format!("the cluster does not pin {cid}"))),
+            None if are_named => Err(HttpError::new(
+                Kind::NotFound,
+                format!("the cluster does not pin {cid}"),
+            )),
             status => Ok(status.map(ReplicasReply::from)),
         }
     };
-    let found: Vec<_> = stream::iter(cids).map(look).buffered(CONCURRENT_CALLS).try_collect().await?;
-    Ok(Json(PinStatusPage { pins: found.into_iter().flatten().collect(), next }))
+    let found: Vec<_> = stream::iter(cids)
+        .map(look)
+        .buffered(CONCURRENT_CALLS)
+        .try_collect()
+        .await?;
+    Ok(Json(PinStatusPage {
+        pins: found.into_iter().flatten().collect(),
+        next,
+    }))
 }

@@ -11,8 +11,14 @@ const PREFIX: &str = "/api/v0/";
 /// Kubo's routes, present and past, with their replacements. An entry covers the routes below it; the first match counts.
 const INSTEAD: &[(&str, &str)] = &[
     ("commands/completion", "run 'ipfs-kit completions SHELL'"),
-    ("config/edit", "edit the file that 'ipfs-kit config show' names"),
-    ("config/profile", "run 'ipfs-kit config set' for network.profile or import.profile"),
+    (
+        "config/edit",
+        "edit the file that 'ipfs-kit config show' names",
+    ),
+    (
+        "config/profile",
+        "run 'ipfs-kit config set' for network.profile or import.profile",
+    ),
     ("config/replace", "use config for each key"),
     ("daemon", "run 'ipfs-kit daemon'"),
     ("dht/findpeer", "use routing/findpeer"),
@@ -20,17 +26,35 @@ const INSTEAD: &[(&str, &str)] = &[
     ("dht/get", "use routing/get"),
     ("dht/provide", "use routing/provide"),
     ("dht/put", "use routing/put"),
-    ("dht", "use routing/findpeer, or stats/dht for the routing table"),
+    (
+        "dht",
+        "use routing/findpeer, or stats/dht for the routing table",
+    ),
     ("diag/datastore", "use repo/stat and repo/verify"),
-    ("diag", "use GET /health and GET /metrics, or run 'ipfs-kit doctor'"),
+    (
+        "diag",
+        "use GET /health and GET /metrics, or run 'ipfs-kit doctor'",
+    ),
     ("dns", "use name/resolve"),
     ("file", "use ls"),
-    ("filestore", "add always copies a file into the repo; use refs/local and repo/verify"),
+    (
+        "filestore",
+        "add always copies a file into the repo; use refs/local and repo/verify",
+    ),
     ("init", "run 'ipfs-kit init'"),
-    ("key/export", "no route gives a private key away; run 'ipfs-kit key export' on the node's machine"),
-    ("key/rotate", "make a new repo, and fill it by 'ipfs-kit repo export' and 'ipfs-kit repo import'"),
+    (
+        "key/export",
+        "no route gives a private key away; run 'ipfs-kit key export' on the node's machine",
+    ),
+    (
+        "key/rotate",
+        "make a new repo, and fill it by 'ipfs-kit repo export' and 'ipfs-kit repo import'",
+    ),
     ("mount", "use the command 'ipfs-kit mount'"),
-    ("name/pubsub", "use name/publish with a short ttl, and name/resolve"),
+    (
+        "name/pubsub",
+        "use name/publish with a short ttl, and name/resolve",
+    ),
     ("object/diff", "compare the results of refs or ls"),
     ("object/links", "use refs or ls"),
     ("object/new", "use files/mkdir or dag/put"),
@@ -38,12 +62,24 @@ const INSTEAD: &[(&str, &str)] = &[
     ("object/put", "use dag/put"),
     ("object/stat", "use files/stat or dag/stat"),
     ("object", "use dag/get"),
-    ("p2p", "use pubsub/pub for messages, or an SSH tunnel for ports"),
-    ("provide/clear", "the queue empties by itself; provide/stat shows it"),
+    (
+        "p2p",
+        "use pubsub/pub for messages, or an SSH tunnel for ports",
+    ),
+    (
+        "provide/clear",
+        "the queue empties by itself; provide/stat shows it",
+    ),
     ("provide/once", "use routing/provide"),
-    ("pubsub/reset", "restart the daemon, which forgets the messages that it has seen"),
+    (
+        "pubsub/reset",
+        "restart the daemon, which forgets the messages that it has seen",
+    ),
     ("repo/fsck", "use repo/verify"),
-    ("repo/migrate", "stop the daemon and run 'ipfs-kit repo migrate'"),
+    (
+        "repo/migrate",
+        "stop the daemon and run 'ipfs-kit repo migrate'",
+    ),
     ("swarm/limit", "use swarm/resources"),
     ("swarm/stats", "use swarm/resources"),
     ("tar", "use add and get"),
@@ -53,7 +89,12 @@ const INSTEAD: &[(&str, &str)] = &[
 ];
 
 pub(super) fn rows() -> Vec<Route> {
-    vec![Route::post("/api/v0/commands", Scope::Read, "List the routes below `/api/v0`, with their options", commands)]
+    vec![Route::post(
+        "/api/v0/commands",
+        Scope::Read,
+        "List the routes below `/api/v0`, with their options",
+        commands,
+    )]
 }
 
 #[derive(Default, Serialize, JsonSchema)]
@@ -72,9 +113,17 @@ struct KuboOption {
 
 impl KuboCommand {
     fn subcommand(&mut self, name: &'static str) -> &mut KuboCommand {
-        let found = self.subcommands.binary_search_by_key(&name, |command| command.name);
+        let found = self
+            .subcommands
+            .binary_search_by_key(&name, |command| command.name);
         let at = found.unwrap_or_else(|at| {
-            self.subcommands.insert(at, KuboCommand { name, ..KuboCommand::default() });
+            self.subcommands.insert(
+                at,
+                KuboCommand {
+                    name,
+                    ..KuboCommand::default()
+                },
+            );
             at
         });
         &mut self.subcommands[at]
@@ -90,11 +139,18 @@ fn served() -> impl Iterator<Item = (&'static str, &'static Route)> {
 }
 
 async fn commands() -> Json<KuboCommand> {
-    let mut root = KuboCommand { name: "ipfs", ..KuboCommand::default() };
+    let mut root = KuboCommand {
+        name: "ipfs",
+        ..KuboCommand::default()
+    };
     for (path, route) in served() {
         let options = route.params.iter().filter(|param| param.name != "arg");
         let command = path.split('/').fold(&mut root, KuboCommand::subcommand);
-        command.options = options.map(|param| KuboOption { names: vec![param.name] }).collect();
+        command.options = options
+            .map(|param| KuboOption {
+                names: vec![param.name],
+            })
+            .collect();
     }
     Json(root)
 }
@@ -103,12 +159,17 @@ async fn commands() -> Json<KuboCommand> {
 pub(in crate::http) fn instead(path: &str) -> Option<String> {
     let command = path.strip_prefix(PREFIX)?.trim_end_matches('/');
     let covers = |outer: &str, inner: &str| {
-        inner.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        inner
+            .strip_prefix(outer)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     if let Some((_, advice)) = INSTEAD.iter().find(|(known, _)| covers(known, command)) {
         return Some((*advice).to_owned());
     }
-    let below: Vec<&str> = served().map(|(path, _)| path).filter(|path| covers(command, path)).collect();
+    let below: Vec<&str> = served()
+        .map(|(path, _)| path)
+        .filter(|path| covers(command, path))
+        .collect();
     Some(if below.is_empty() {
         format!("{PREFIX}commands lists the routes")
     } else {
@@ -122,11 +183,21 @@ mod tests {
 
     #[test]
     fn advice_names_only_routes_that_exist() {
-        let words = INSTEAD.iter().flat_map(|(_, advice)| advice.split([' ', ',']));
+        let words = INSTEAD
+            .iter()
+            .flat_map(|(_, advice)| advice.split([' ', ',']));
         for word in words.filter(|word| word.contains('/')) {
-            assert!(table().iter().any(|route| route.path.trim_start_matches(PREFIX) == word), "{word}");
+            assert!(
+                table()
+                    .iter()
+                    .any(|route| route.path.trim_start_matches(PREFIX) == word),
+                "{word}"
+            );
         }
-        assert_eq!(instead("/api/v0/dht/findprovs").unwrap(), "use routing/findprovs");
+        assert_eq!(
+            instead("/api/v0/dht/findprovs").unwrap(),
+            "use routing/findprovs"
+        );
         assert!(instead("/api/v0/files").unwrap().contains("files/cp"));
         assert_eq!(instead("/api/v1/files"), None);
     }

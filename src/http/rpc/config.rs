@@ -22,12 +22,23 @@ use crate::{
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/config", Scope::Admin, "Read or change a setting by Kubo's key", config)
-            .args("The key, and its new value")
-            .flag("json", "The value is JSON")
-            .flag("bool", "The value is true or false")
-            .secret_args(),
-        Route::post("/api/v0/config/show", Scope::Admin, "The settings that Kubo has keys for", show).unaudited(),
+        Route::post(
+            "/api/v0/config",
+            Scope::Admin,
+            "Read or change a setting by Kubo's key",
+            config,
+        )
+        .args("The key, and its new value")
+        .flag("json", "The value is JSON")
+        .flag("bool", "The value is true or false")
+        .secret_args(),
+        Route::post(
+            "/api/v0/config/show",
+            Scope::Admin,
+            "The settings that Kubo has keys for",
+            show,
+        )
+        .unaudited(),
     ]
 }
 
@@ -45,32 +56,59 @@ fn load(node: &Node) -> Result<Settings, ConfigError> {
     // A command that has opened the repo lacks the variables of the stopped daemon.
     let search = node.settings_search();
     let launch = Launch::load(node.repo().dir()).ok().flatten();
-    let launch = launch.filter(|launch| node.online().is_err() && launch.file() == search.first_existing());
-    Settings::load(&search, &|name| variables::get(name).or_else(|| launch.as_ref()?.variables.get(name).cloned()))
+    let launch =
+        launch.filter(|launch| node.online().is_err() && launch.file() == search.first_existing());
+    Settings::load(&search, &|name| {
+        variables::get(name).or_else(|| launch.as_ref()?.variables.get(name).cloned())
+    })
 }
 
 fn document(node: &Node) -> Result<Value, HttpError> {
     let settings = load(node)?;
     // Clients find the listeners here, so their real addresses replace the defaults.
-    let swarm = if node.online().is_ok() { node.swarm_addresses() } else { node.config().listen().0 };
-    let mut actual = vec![("swarm.listen", Setting::List(swarm.iter().map(ToString::to_string).collect()))];
+    let swarm = if node.online().is_ok() {
+        node.swarm_addresses()
+    } else {
+        node.config().listen().0
+    };
+    let mut actual = vec![(
+        "swarm.listen",
+        Setting::List(swarm.iter().map(ToString::to_string).collect()),
+    )];
     if node.online().is_ok() {
-        let address = |file| Setting::Text(std::fs::read_to_string(node.repo().dir().join(file)).unwrap_or_default());
-        actual.extend([("api.address", address("api")), ("gateway.address", address("gateway"))]);
+        let address = |file| {
+            Setting::Text(std::fs::read_to_string(node.repo().dir().join(file)).unwrap_or_default())
+        };
+        actual.extend([
+            ("api.address", address("api")),
+            ("gateway.address", address("gateway")),
+        ]);
     }
     let config = settings.config(node.repo().dir())?;
-    actual.retain(|(name, _)| keys::find(name).is_some_and(|key| settings.origin(key) == Origin::Default));
-    let mut document = kubo::document(|key| match actual.iter().find(|(name, _)| *name == key.name) {
-        Some((_, value)) => value.clone(),
-        None => settings.value(key, &config),
+    actual.retain(|(name, _)| {
+        keys::find(name).is_some_and(|key| settings.origin(key) == Origin::Default)
     });
+    let mut document =
+        kubo::document(
+            |key| match actual.iter().find(|(name, _)| *name == key.name) {
+                Some((_, value)) => value.clone(),
+                None => settings.value(key, &config),
+            },
+        );
     document["Identity"] = json!({"PeerID": node.peer_id().to_string()});
-    document["Bootstrap"] = node.bootstrap_peers()?.iter().map(ToString::to_string).collect();
+    document["Bootstrap"] = node
+        .bootstrap_peers()?
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     Ok(document)
 }
 
 async fn show(State(node): State<Node>) -> Result<Json<Value>, HttpError> {
-    spawn_blocking(move || document(&node)).await.map_err(|_| HttpError::stopping())?.map(Json)
+    spawn_blocking(move || document(&node))
+        .await
+        .map_err(|_| HttpError::stopping())?
+        .map(Json)
 }
 
 /// Returns notes for the user.
@@ -80,20 +118,30 @@ fn set(node: &Node, name: &str, value: &Value) -> Result<Vec<String>, HttpError>
     if change.settings.is_empty() {
         return Ok(notes);
     }
-    let (file, _) = node.settings_search().change(|path, text| change.apply(path, text))?;
+    let (file, _) = node
+        .settings_search()
+        .change(|path, text| change.apply(path, text))?;
     let settings = load(node)?;
     for (key, typed) in &change.settings {
         notes.push(format!(
             "{}: {} = {}",
             file.display(),
             key.name,
-            if typed.is_empty() { "its default" } else { typed }
+            if typed.is_empty() {
+                "its default"
+            } else {
+                typed
+            }
         ));
         if let Origin::Variable(variable) = settings.origin(key) {
             notes.push(format!("${variable} is set and overrides the file"));
         }
     }
-    notes.extend(node.online().is_ok().then(|| "restart the running daemon to apply it".into()));
+    notes.extend(
+        node.online()
+            .is_ok()
+            .then(|| "restart the running daemon to apply it".into()),
+    );
     Ok(notes)
 }
 
@@ -101,20 +149,33 @@ async fn config(State(node): State<Node>, params: Params) -> Result<Json<ConfigF
     let key = params.arg("key")?.to_owned();
     let Some(text) = params.args().nth(1) else {
         let value = kubo::get(&show(State(node)).await?.0, &key)?.clone();
-        return Ok(Json(ConfigField { key, value, notes: Vec::new() }));
+        return Ok(Json(ConfigField {
+            key,
+            value,
+            notes: Vec::new(),
+        }));
     };
-    let value: Value = match params.flag("json")?.unwrap_or(false) || params.flag("bool")?.unwrap_or(false) {
+    let value: Value = match params.flag("json")?.unwrap_or(false)
+        || params.flag("bool")?.unwrap_or(false)
+    {
         true => serde_json::from_str(text)
             .map_err(|error| HttpError::invalid(format!("failed to unmarshal json. {error}")))?,
         false => text.into(),
     };
     if key.eq_ignore_ascii_case("Bootstrap") {
-        let peers: Option<Vec<String>> = serde_json::from_value(value.clone())
-            .map_err(|_| HttpError::invalid("Bootstrap takes a list of multiaddresses, with --json"))?;
+        let peers: Option<Vec<String>> = serde_json::from_value(value.clone()).map_err(|_| {
+            HttpError::invalid("Bootstrap takes a list of multiaddresses, with --json")
+        })?;
         let peers = super::bootstrap::parse(peers.iter().flatten().map(String::as_str))?;
         node.change_bootstrap_peers(move |all| *all = peers).await?;
-        return Ok(Json(ConfigField { key, value, notes: Vec::new() }));
+        return Ok(Json(ConfigField {
+            key,
+            value,
+            notes: Vec::new(),
+        }));
     }
-    let changing = spawn_blocking(move || set(&node, &key, &value).map(|notes| ConfigField { key, value, notes }));
+    let changing = spawn_blocking(move || {
+        set(&node, &key, &value).map(|notes| ConfigField { key, value, notes })
+    });
     changing.await.map_err(|_| HttpError::stopping())?.map(Json)
 }

@@ -18,7 +18,8 @@ use crate::{
     http::{
         HttpError,
         model::dag::{
-            CidLink, CidReply, DagStatReply, ImportEvent, ImportRoot, ImportStats, ResolveReply, StatSummary,
+            CidLink, CidReply, DagStatReply, ImportEvent, ImportRoot, ImportStats, ResolveReply,
+            StatSummary,
         },
         params::Params,
         reply,
@@ -35,17 +36,27 @@ const PUT_VALUES: usize = 1024;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/dag/export", Scope::Read, "Export a DAG as a CAR", export)
-            .arg("A CID or path")
-            .flag("local-only", "Leave out blocks that are not in the repo")
-            .bytes("application/vnd.ipld.car"),
-        Route::post("/api/v0/dag/import", Scope::Write, "Import CAR files", import)
-            .flag("pin-roots", "Pin the roots; true by default")
-            .flag("local-only", "Accept incomplete DAGs, without pinning them")
-            .flag("stats", "End with the number of blocks and bytes")
-            .flag("allow-big-block", "Accept blocks of up to 4 MiB")
-            .upload()
-            .lines::<ImportEvent>(),
+        Route::post(
+            "/api/v0/dag/export",
+            Scope::Read,
+            "Export a DAG as a CAR",
+            export,
+        )
+        .arg("A CID or path")
+        .flag("local-only", "Leave out blocks that are not in the repo")
+        .bytes("application/vnd.ipld.car"),
+        Route::post(
+            "/api/v0/dag/import",
+            Scope::Write,
+            "Import CAR files",
+            import,
+        )
+        .flag("pin-roots", "Pin the roots; true by default")
+        .flag("local-only", "Accept incomplete DAGs, without pinning them")
+        .flag("stats", "End with the number of blocks and bytes")
+        .flag("allow-big-block", "Accept blocks of up to 4 MiB")
+        .upload()
+        .lines::<ImportEvent>(),
         Route::post("/api/v0/dag/put", Scope::Write, "Store IPLD values", put)
             .text("store-codec", "Codec of the blocks; `dag-cbor` by default")
             .text("input-codec", "Codec of the input; `dag-json` by default")
@@ -58,11 +69,22 @@ pub(super) fn rows() -> Vec<Route> {
             .arg("A CID or path")
             .text("output-codec", "Codec of the reply; `dag-json` by default")
             .bytes("text/plain"),
-        Route::post("/api/v0/dag/resolve", Scope::Read, "Find the block that a path ends in", resolve).arg("The path"),
-        Route::post("/api/v0/dag/stat", Scope::Read, "Count the blocks and bytes of DAGs", stat)
-            .args("CIDs or paths")
-            .flag("progress", "Send interim counts; true by default")
-            .lines::<StatSummary>(),
+        Route::post(
+            "/api/v0/dag/resolve",
+            Scope::Read,
+            "Find the block that a path ends in",
+            resolve,
+        )
+        .arg("The path"),
+        Route::post(
+            "/api/v0/dag/stat",
+            Scope::Read,
+            "Count the blocks and bytes of DAGs",
+            stat,
+        )
+        .args("CIDs or paths")
+        .flag("progress", "Send interim counts; true by default")
+        .lines::<StatSummary>(),
     ]
 }
 
@@ -71,21 +93,31 @@ async fn export(State(node): State<Node>, Args(params): Args) -> Result<Response
     let params = params.resolved(&node).await?;
     let partial = params.flag("local-only")?.unwrap_or(false);
     if partial && params.flag("offline")? == Some(false) {
-        return Err(HttpError::invalid("local-only means offline and conflicts with offline=false; leave one out"));
+        return Err(HttpError::invalid(
+            "local-only means offline and conflicts with offline=false; leave one out",
+        ));
     }
     let content = content(&node, &params)?;
     let content = if partial { content.offline() } else { content };
     let root = content.resolve(&params.path()?).await?;
-    let archive = content.export(root, ExportOptions { partial }).map_err(HttpError::from);
+    let archive = content
+        .export(root, ExportOptions { partial })
+        .map_err(HttpError::from);
     reply::stream(reply::StreamType::Car, params.trailers, archive).await
 }
 
 /// Imports CAR archives and pins their roots.
-async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Result<Response<Body>, HttpError> {
+async fn import(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Response<Body>, HttpError> {
     let partial = params.flag("local-only")?.unwrap_or(false);
     let pin = params.flag("pin-roots")?;
     if partial && pin == Some(true) {
-        return Err(HttpError::invalid("local-only means pin-roots=false and conflicts with pin-roots=true"));
+        return Err(HttpError::invalid(
+            "local-only means pin-roots=false and conflicts with pin-roots=true",
+        ));
     }
     let pin = pin.unwrap_or(!partial);
     let content = content(&node, &params)?;
@@ -99,9 +131,18 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
         return Err(form::missing("path"));
     }
     let stats = import.stats();
-    let stats = ImportStats { block_count: stats.blocks, block_bytes_count: stats.bytes };
+    let stats = ImportStats {
+        block_count: stats.blocks,
+        block_bytes_count: stats.bytes,
+    };
     let (roots, adding) = import.finish().await?;
-    let stats_event = params.flag("stats")?.unwrap_or(false).then_some(ImportEvent { stats: Some(stats), root: None });
+    let stats_event = params
+        .flag("stats")?
+        .unwrap_or(false)
+        .then_some(ImportEvent {
+            stats: Some(stats),
+            root: None,
+        });
     let roots = stream::iter(roots).map(move |root| {
         let content = content.clone();
         async move {
@@ -109,12 +150,27 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
                 content.announce(&root).await;
                 return None;
             }
-            let pin_error_msg = content.pin_local(&root).await.err().map(|e| e.to_string()).unwrap_or_default();
-            let root = ImportRoot { cid: CidLink { cid: root.to_string() }, pin_error_msg };
-            Some(ImportEvent { root: Some(root), stats: None })
+            let pin_error_msg = content
+                .pin_local(&root)
+                .await
+                .err()
+                .map(|e| e.to_string())
+                .unwrap_or_default();
+            let root = ImportRoot {
+                cid: CidLink {
+                    cid: root.to_string(),
+                },
+                pin_error_msg,
+            };
+            Some(ImportEvent {
+                root: Some(root),
+                stats: None,
+            })
         }
     });
-    let roots = roots.buffered(CONCURRENT_PINS).filter_map(std::future::ready);
+    let roots = roots
+        .buffered(CONCURRENT_PINS)
+        .filter_map(std::future::ready);
     let lines = roots.chain(stream::iter(stats_event)).map(move |event| {
         // Protects the blocks from garbage collection until the last root is pinned.
         let _adding = &adding;
@@ -124,25 +180,45 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
 }
 
 /// Stores each part of the form as an IPLD node; one CID per line.
-async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Result<Response<Body>, HttpError> {
+async fn put(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Response<Body>, HttpError> {
     let store = codec(params.text("store-codec"), "dag-cbor")?;
     let input = codec(params.text("input-codec"), "dag-json")?;
-    let hash = params.text("hash").filter(|t| !t.is_empty()).map_or(Ok(Hash::Sha2_256), Hash::parse)?;
+    let hash = params
+        .text("hash")
+        .filter(|t| !t.is_empty())
+        .map_or(Ok(Hash::Sha2_256), Hash::parse)?;
     let pin = params.flag("pin")?.unwrap_or(false);
     let content = content(&node, &params)?;
     let mut values = Vec::new();
     while let Some(part) = form.next_part().await? {
         values.push(part.bytes().await?.to_vec());
         if values.len() > PUT_VALUES {
-            return Err(HttpError::invalid(format!("more than {PUT_VALUES} values at once; put them in turn")));
+            return Err(HttpError::invalid(format!(
+                "more than {PUT_VALUES} values at once; put them in turn"
+            )));
         }
     }
     if values.is_empty() {
         return Err(form::missing("object data"));
     }
     let cids = content.dag_put(values, input, store, hash, pin).await?;
-    let lines = cids.into_iter().map(|cid| Ok(reply::line(&CidReply { cid: CidLink { cid: cid.to_string() } })));
-    reply::stream(reply::StreamType::Lines, params.trailers, stream::iter(lines)).await
+    let lines = cids.into_iter().map(|cid| {
+        Ok(reply::line(&CidReply {
+            cid: CidLink {
+                cid: cid.to_string(),
+            },
+        }))
+    });
+    reply::stream(
+        reply::StreamType::Lines,
+        params.trailers,
+        stream::iter(lines),
+    )
+    .await
 }
 
 /// Parses a codec name.
@@ -151,7 +227,9 @@ fn codec(name: Option<&str>, default: &str) -> Result<Codec, HttpError> {
     let found = names::codec_named(name).filter(|codec| names::is_known(*codec));
     found.ok_or_else(|| {
         let known = "use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or raw";
-        HttpError::invalid(format!("codec '{name}' is not read or written here; {known}"))
+        HttpError::invalid(format!(
+            "codec '{name}' is not read or written here; {known}"
+        ))
     })
 }
 
@@ -159,16 +237,37 @@ fn codec(name: Option<&str>, default: &str) -> Result<Codec, HttpError> {
 async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let output = codec(params.text("output-codec"), "dag-json")?;
-    let value = content(&node, &params)?.dag_get(&params.path()?, output).await?;
-    reply::stream(reply::StreamType::Bytes, params.trailers, reply::once(value.into())).await
+    let value = content(&node, &params)?
+        .dag_get(&params.path()?, output)
+        .await?;
+    reply::stream(
+        reply::StreamType::Bytes,
+        params.trailers,
+        reply::once(value.into()),
+    )
+    .await
 }
 
 /// Resolves a path to its last block and the remaining path.
-async fn resolve(State(node): State<Node>, Args(params): Args) -> Result<Json<ResolveReply>, HttpError> {
+async fn resolve(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<ResolveReply>, HttpError> {
     let params = params.resolved(&node).await?;
-    let found = content(&node, &params)?.resolve_path(&params.path()?).await?;
-    let rem_path = found.rest.iter().map(|segment| format!("/{segment}")).collect();
-    Ok(Json(ResolveReply { cid: CidLink { cid: found.cid.to_string() }, rem_path }))
+    let found = content(&node, &params)?
+        .resolve_path(&params.path()?)
+        .await?;
+    let rem_path = found
+        .rest
+        .iter()
+        .map(|segment| format!("/{segment}"))
+        .collect();
+    Ok(Json(ResolveReply {
+        cid: CidLink {
+            cid: found.cid.to_string(),
+        },
+        rem_path,
+    }))
 }
 
 /// Streams the sizes of DAGs: running totals, then the final ones.
@@ -179,12 +278,18 @@ async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let progress = params.flag("progress")?.unwrap_or(true);
     params.arg("root")?;
     let content = &content;
-    let roots =
-        resolve_all(&params, |path| async move { content.resolve(&path).await }).await?.boxed().try_collect().await?;
-    let lines = content.dag_stat(roots).map_err(HttpError::from).try_filter_map(move |stats| async move {
-        heavy::step(size_of_val(stats.roots.as_slice())).await;
-        Ok((progress || stats.done).then(|| reply::line(&summary(&stats, text))))
-    });
+    let roots = resolve_all(&params, |path| async move { content.resolve(&path).await })
+        .await?
+        .boxed()
+        .try_collect()
+        .await?;
+    let lines = content
+        .dag_stat(roots)
+        .map_err(HttpError::from)
+        .try_filter_map(move |stats| async move {
+            heavy::step(size_of_val(stats.roots.as_slice())).await;
+            Ok((progress || stats.done).then(|| reply::line(&summary(&stats, text))))
+        });
     reply::stream(reply::StreamType::Lines, params.trailers, lines.boxed()).await
 }
 
@@ -198,8 +303,18 @@ fn summary(stats: &DagStats, text: CidText) -> StatSummary {
     let dag_stats = stats.roots.iter().map(root).collect();
     // As in Kubo, the last three are set in the final line only.
     let (unique_blocks, shared_size, ratio) = match stats.done {
-        true => (stats.unique_blocks, all - stats.unique_bytes, all as f32 / stats.unique_bytes as f32),
+        true => (
+            stats.unique_blocks,
+            all - stats.unique_bytes,
+            all as f32 / stats.unique_bytes as f32,
+        ),
         false => (0, 0, 0.0),
     };
-    StatSummary { unique_blocks, total_size: stats.unique_bytes, shared_size, ratio, dag_stats }
+    StatSummary {
+        unique_blocks,
+        total_size: stats.unique_bytes,
+        shared_size,
+        ratio,
+        dag_stats,
+    }
 }

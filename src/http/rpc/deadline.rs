@@ -27,8 +27,13 @@ pub async fn enforce(params: Params, request: Request, next: Next) -> Response {
         Ok(None) => return next.run(request).await,
         Err(error) => return error.into_response(),
     };
-    let timed_out =
-        HttpError::new(Kind::Timeout, format!("not done within {} s; give it a longer timeout", limit.as_secs_f64()));
+    let timed_out = HttpError::new(
+        Kind::Timeout,
+        format!(
+            "not done within {} s; give it a longer timeout",
+            limit.as_secs_f64()
+        ),
+    );
     let mut end = Box::pin(tokio::time::sleep(limit.saturating_add(GRACE)));
     let response = tokio::select! {
         response = next.run(request) => response,
@@ -69,20 +74,54 @@ mod tests {
     }
 
     async fn ask(query: &str, trailers: bool) -> Response {
-        let router: Router = Router::new().route("/", post(slow)).layer(middleware::from_fn(enforce));
-        let request = Request::post(format!("/?{query}")).header(header::TE, if trailers { "trailers" } else { "" });
-        router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap()
+        let router: Router = Router::new()
+            .route("/", post(slow))
+            .layer(middleware::from_fn(enforce));
+        let request = Request::post(format!("/?{query}"))
+            .header(header::TE, if trailers { "trailers" } else { "" });
+        router
+            .oneshot(request.body(Body::empty()).unwrap())
+            .await
+            .unwrap()
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_timeout_covers_the_whole_response() {
         for query in ["", "timeout=0", "timeout=2m", "block-timeout=2s"] {
-            assert_eq!(ask(query, false).await.into_body().collect().await.unwrap().to_bytes().len(), 60, "{query}");
+            assert_eq!(
+                ask(query, false)
+                    .await
+                    .into_body()
+                    .collect()
+                    .await
+                    .unwrap()
+                    .to_bytes()
+                    .len(),
+                60,
+                "{query}"
+            );
         }
         assert_eq!(ask("timeout=500ms", false).await.status(), 500);
-        assert!(ask("timeout=10s", false).await.into_body().collect().await.is_err());
-        let cut = ask("timeout=10s", true).await.into_body().collect().await.unwrap();
-        assert!(cut.trailers().unwrap()[reply::STREAM_ERROR].to_str().unwrap().contains("within 10 s"));
+        assert!(
+            ask("timeout=10s", false)
+                .await
+                .into_body()
+                .collect()
+                .await
+                .is_err()
+        );
+        let cut = ask("timeout=10s", true)
+            .await
+            .into_body()
+            .collect()
+            .await
+            .unwrap();
+        assert!(
+            cut.trailers().unwrap()[reply::STREAM_ERROR]
+                .to_str()
+                .unwrap()
+                .contains("within 10 s")
+        );
         assert_eq!(cut.to_bytes().len(), 10);
     }
 }

@@ -12,7 +12,10 @@ use crate::{
     base::{Hash, cid, heavy, time},
     content::{
         ContentError, EntryKind,
-        mfs::{CpOptions, DirOptions, FilesEntry, FilesPath, FilesStat, Mfs, NodeStyle, WriteMode, WriteOptions},
+        mfs::{
+            CpOptions, DirOptions, FilesEntry, FilesPath, FilesStat, Mfs, NodeStyle, WriteMode,
+            WriteOptions,
+        },
     },
     dag::{cids::CidText, unixfs::Attributes},
     http::{
@@ -38,9 +41,14 @@ type EmptyReply = Result<(), HttpError>;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/files/stat", Scope::Read, "Show the CID, type and size of a path", stat)
-            .arg("The path")
-            .flag("with-local", "Measure how much of it is in the repo"),
+        Route::post(
+            "/api/v0/files/stat",
+            Scope::Read,
+            "Show the CID, type and size of a path",
+            stat,
+        )
+        .arg("The path")
+        .flag("with-local", "Measure how much of it is in the repo"),
         Route::post("/api/v0/files/ls", Scope::Read, "List a directory", ls)
             .arg("The path; `/` by default")
             .optional()
@@ -51,57 +59,111 @@ pub(super) fn rows() -> Vec<Route> {
             .number("offset", "First byte")
             .number("count", "Most bytes")
             .bytes("text/plain"),
-        Route::post("/api/v0/files/write", Scope::Write, "Write to a file", write)
-            .arg("The path")
-            .number("offset", "First byte")
-            .number("count", "Most bytes")
-            .flag("create", "Create the file if it is missing")
-            .flag("truncate", "Empty the file first")
-            .flag("append", "Write at the file's end instead of at `offset`; not in Kubo")
-            .flag("exclusive", "Fail if the file exists; not in Kubo")
-            .flag("raw-leaves", "Store leaves as raw blocks")
-            .flag("parents", "Create missing parent directories")
-            .number("cid-version", "CID version of new nodes")
-            .text("hash", "Hash function of new nodes")
-            .flag("flush", "Make the change durable; true by default")
-            .upload(),
-        Route::post("/api/v0/files/mkdir", Scope::Write, "Create a directory", mkdir)
-            .arg("The path")
-            .flag("parents", "Create missing parent directories")
-            .number("cid-version", "CID version of new nodes")
-            .text("hash", "Hash function of new nodes")
-            .flag("flush", "Make the change durable; true by default"),
-        Route::post("/api/v0/files/cp", Scope::Write, "Copy content into or within the tree", cp)
-            .args("Source and destination")
-            .flag("force", "Replace an existing file")
-            .flag("parents", "Create missing parent directories")
-            .flag("flush", "Make the change durable; true by default"),
-        Route::post("/api/v0/files/mv", Scope::Write, "Move a file or directory", mv)
-            .args("Source and destination")
-            .flag("parents", "Create missing parent directories")
-            .flag("flush", "Make the change durable; true by default"),
-        Route::post("/api/v0/files/rm", Scope::Write, "Remove files or directories", rm)
-            .args("The paths")
-            .flag("recursive", "Remove directories too")
-            .flag("force", "Also ignore missing paths"),
-        Route::post("/api/v0/files/flush", Scope::Write, "Make all changes durable", flush)
-            .arg("The path whose CID is returned")
-            .optional(),
-        Route::post("/api/v0/files/chcid", Scope::Write, "Change a directory's CID version or hash", chcid)
-            .arg("The path")
-            .optional()
-            .number("cid-version", "CID version of new nodes")
-            .text("hash", "Hash function of new nodes"),
-        Route::post("/api/v0/files/chmod", Scope::Write, "Set permissions", chmod).args("Octal mode and path"),
-        Route::post("/api/v0/files/touch", Scope::Write, "Set the modification time", touch)
-            .arg("The path")
-            .integer("mtime", "Modification time in seconds since 1970")
-            .number("mtime-nsecs", "Its nanoseconds"),
-        Route::post("/api/v0/files/chroot", Scope::Admin, "Replace the root of the tree", chroot)
-            .arg("CID of the new root; an empty directory by default")
-            .optional()
-            .flag("confirm", "Must be true")
-            .required(),
+        Route::post(
+            "/api/v0/files/write",
+            Scope::Write,
+            "Write to a file",
+            write,
+        )
+        .arg("The path")
+        .number("offset", "First byte")
+        .number("count", "Most bytes")
+        .flag("create", "Create the file if it is missing")
+        .flag("truncate", "Empty the file first")
+        .flag(
+            "append",
+            "Write at the file's end instead of at `offset`; not in Kubo",
+        )
+        .flag("exclusive", "Fail if the file exists; not in Kubo")
+        .flag("raw-leaves", "Store leaves as raw blocks")
+        .flag("parents", "Create missing parent directories")
+        .number("cid-version", "CID version of new nodes")
+        .text("hash", "Hash function of new nodes")
+        .flag("flush", "Make the change durable; true by default")
+        .upload(),
+        Route::post(
+            "/api/v0/files/mkdir",
+            Scope::Write,
+            "Create a directory",
+            mkdir,
+        )
+        .arg("The path")
+        .flag("parents", "Create missing parent directories")
+        .number("cid-version", "CID version of new nodes")
+        .text("hash", "Hash function of new nodes")
+        .flag("flush", "Make the change durable; true by default"),
+        Route::post(
+            "/api/v0/files/cp",
+            Scope::Write,
+            "Copy content into or within the tree",
+            cp,
+        )
+        .args("Source and destination")
+        .flag("force", "Replace an existing file")
+        .flag("parents", "Create missing parent directories")
+        .flag("flush", "Make the change durable; true by default"),
+        Route::post(
+            "/api/v0/files/mv",
+            Scope::Write,
+            "Move a file or directory",
+            mv,
+        )
+        .args("Source and destination")
+        .flag("parents", "Create missing parent directories")
+        .flag("flush", "Make the change durable; true by default"),
+        Route::post(
+            "/api/v0/files/rm",
+            Scope::Write,
+            "Remove files or directories",
+            rm,
+        )
+        .args("The paths")
+        .flag("recursive", "Remove directories too")
+        .flag("force", "Also ignore missing paths"),
+        Route::post(
+            "/api/v0/files/flush",
+            Scope::Write,
+            "Make all changes durable",
+            flush,
+        )
+        .arg("The path whose CID is returned")
+        .optional(),
+        Route::post(
+            "/api/v0/files/chcid",
+            Scope::Write,
+            "Change a directory's CID version or hash",
+            chcid,
+        )
+        .arg("The path")
+        .optional()
+        .number("cid-version", "CID version of new nodes")
+        .text("hash", "Hash function of new nodes"),
+        Route::post(
+            "/api/v0/files/chmod",
+            Scope::Write,
+            "Set permissions",
+            chmod,
+        )
+        .args("Octal mode and path"),
+        Route::post(
+            "/api/v0/files/touch",
+            Scope::Write,
+            "Set the modification time",
+            touch,
+        )
+        .arg("The path")
+        .integer("mtime", "Modification time in seconds since 1970")
+        .number("mtime-nsecs", "Its nanoseconds"),
+        Route::post(
+            "/api/v0/files/chroot",
+            Scope::Admin,
+            "Replace the root of the tree",
+            chroot,
+        )
+        .arg("CID of the new root; an empty directory by default")
+        .optional()
+        .flag("confirm", "Must be true")
+        .required(),
     ]
 }
 
@@ -111,7 +173,10 @@ fn files(node: &Node, params: &Params) -> Result<Mfs, HttpError> {
 
 /// The argument at an index.
 fn arg<'a>(params: &'a Params, at: usize, what: &str) -> Result<&'a str, HttpError> {
-    params.args().nth(at).ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))
+    params
+        .args()
+        .nth(at)
+        .ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))
 }
 
 fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> {
@@ -119,11 +184,20 @@ fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> 
 }
 
 /// The `/ipfs/` path of a source below a name. What the tree has in a folder `/ipns` takes precedence.
-async fn resolve_name(node: &Node, params: &Params, source: &str) -> Result<Option<String>, HttpError> {
+async fn resolve_name(
+    node: &Node,
+    params: &Params,
+    source: &str,
+) -> Result<Option<String>, HttpError> {
     let in_tree = !ContentPath::is_named(source)
         || source.starts_with('/')
-            && (ContentPath::parse(source).is_err() || files(node, params)?.stat(source, false).await.is_ok());
-    Ok(if in_tree { None } else { Some(params.names(node)?.resolve_path(source).await?.to_string()) })
+            && (ContentPath::parse(source).is_err()
+                || files(node, params)?.stat(source, false).await.is_ok());
+    Ok(if in_tree {
+        None
+    } else {
+        Some(params.names(node)?.resolve_path(source).await?.to_string())
+    })
 }
 
 /// Source and destination. js-ipfs took several sources; here the second would be mistaken for the destination.
@@ -169,19 +243,36 @@ fn style(params: &Params) -> Result<Option<NodeStyle>, HttpError> {
         None => params.number::<u8>("cid-ver")?,
         version => version,
     };
-    let function = params.text("hash").filter(|name| !name.is_empty()).map(Hash::parse).transpose()?;
+    let function = params
+        .text("hash")
+        .filter(|name| !name.is_empty())
+        .map(Hash::parse)
+        .transpose()?;
     if version.is_none() && function.is_none() {
         return Ok(None);
     }
-    let cid_version = if function.is_some() { version.unwrap_or(1).max(1) } else { version.unwrap_or(0) };
-    Ok(Some(NodeStyle { cid_version, hash: function.unwrap_or(Hash::Sha2_256) }))
+    let cid_version = if function.is_some() {
+        version.unwrap_or(1).max(1)
+    } else {
+        version.unwrap_or(0)
+    };
+    Ok(Some(NodeStyle {
+        cid_version,
+        hash: function.unwrap_or(Hash::Sha2_256),
+    }))
 }
 
 /// The mode and modification time, as sent by kubo-rpc-client.
 fn attributes(params: &Params) -> Result<Option<Attributes>, HttpError> {
-    let mode = params.text("mode").filter(|text| !text.is_empty()).map(octal).transpose()?;
+    let mode = params
+        .text("mode")
+        .filter(|text| !text.is_empty())
+        .map(octal)
+        .transpose()?;
     let nanos = params.number::<u32>("mtime-nsecs")?.unwrap_or(0);
-    let mtime = params.number::<i64>("mtime")?.map(|seconds| (seconds, nanos));
+    let mtime = params
+        .number::<i64>("mtime")?
+        .map(|seconds| (seconds, nanos));
     let attributes = Attributes { mode, mtime };
     Ok((!attributes.is_empty()).then_some(attributes))
 }
@@ -196,15 +287,27 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatReply
     let local = flag(&params, &["with-local"], false)?;
     let text = params.cid_text()?;
     // These options only affect the output of the command line, but as in Kubo the daemon rejects combinations.
-    let format = params.text("format").is_some_and(|format| !format.is_empty() && format != STAT_FORMAT);
-    if [flag(&params, &["hash"], false)?, flag(&params, &["size"], false)?, format].iter().filter(|on| **on).count() > 1
+    let format = params
+        .text("format")
+        .is_some_and(|format| !format.is_empty() && format != STAT_FORMAT);
+    if [
+        flag(&params, &["hash"], false)?,
+        flag(&params, &["size"], false)?,
+        format,
+    ]
+    .iter()
+    .filter(|on| **on)
+    .count()
+        > 1
     {
         let why = "invalid parameters: format was set by multiple options; give one of --hash, --size and --format";
         return Err(HttpError::usage(why));
     }
     let path = arg(&params, 0, "path")?;
     let resolved = resolve_name(&node, &params, path).await?;
-    let stat = files(&node, &params)?.stat(resolved.as_deref().unwrap_or(path), local).await?;
+    let stat = files(&node, &params)?
+        .stat(resolved.as_deref().unwrap_or(path), local)
+        .await?;
     Ok(Json(stat_reply(stat, text)))
 }
 
@@ -225,11 +328,20 @@ fn stat_reply(stat: FilesStat, text: CidText) -> StatReply {
         size: stat.size,
         cumulative_size: stat.cumulative_size,
         blocks: stat.links as u64,
-        kind: if stat.kind == EntryKind::Directory { "directory" } else { "file" }.into(),
+        kind: if stat.kind == EntryKind::Directory {
+            "directory"
+        } else {
+            "file"
+        }
+        .into(),
         with_locality: stat.local.is_some(),
         local: stat.local.is_some_and(|(all, _)| all),
         size_local: stat.local.map_or(0, |(_, bytes)| bytes),
-        mode: if mode == 0 { String::new() } else { format!("{mode:04o}") },
+        mode: if mode == 0 {
+            String::new()
+        } else {
+            format!("{mode:04o}")
+        },
         mtime,
         mtime_nsecs,
     }
@@ -240,28 +352,49 @@ async fn ls(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
     let path = FilesPath::parse(params.args().next().unwrap_or("/")).map_err(ContentError::from)?;
     let long = flag(&params, &["long", "l"], false)?;
     let entries = files(&node, &params)?.ls(&path, long).await?;
-    reply::stream(StreamType::Lines, params.trailers, Box::pin(listing(entries, long))).await
+    reply::stream(
+        StreamType::Lines,
+        params.trailers,
+        Box::pin(listing(entries, long)),
+    )
+    .await
 }
 
 fn listing(
     entries: impl Stream<Item = Result<FilesEntry, ContentError>> + Send,
     long: bool,
 ) -> impl Stream<Item = Result<Bytes, HttpError>> + Send {
-    let chunks = entries.try_ready_chunks(LS_CHUNK).map_err(|error| HttpError::from(error.1));
+    let chunks = entries
+        .try_ready_chunks(LS_CHUNK)
+        .map_err(|error| HttpError::from(error.1));
     let state = Some((Box::pin(chunks), &b"{\"Entries\":["[..]));
     stream::try_unfold(state, move |state| async move {
-        let Some((mut chunks, mut before)) = state else { return Ok(None) };
+        let Some((mut chunks, mut before)) = state else {
+            return Ok(None);
+        };
         let Some(chunk) = chunks.next().await.transpose()? else {
-            let end: &[u8] = if before == b"," { b"]}\n" } else { b"{\"Entries\":null}\n" };
+            let end: &[u8] = if before == b"," {
+                b"]}\n"
+            } else {
+                b"{\"Entries\":null}\n"
+            };
             return Ok(Some((Bytes::from_static(end), None)));
         };
         let mut out = Vec::with_capacity(chunk.len() * 64);
         for entry in chunk {
             out.extend_from_slice(before);
             before = b",";
-            let (kind, hash) = (u8::from(entry.kind == EntryKind::Directory), entry.cid.to_string());
+            let (kind, hash) = (
+                u8::from(entry.kind == EntryKind::Directory),
+                entry.cid.to_string(),
+            );
             let hash = if long { hash } else { String::new() };
-            let line = LsEntry { name: entry.name, kind, size: entry.size, hash };
+            let line = LsEntry {
+                name: entry.name,
+                kind,
+                size: entry.size,
+                hash,
+            };
             serde_json::to_writer(&mut out, &line).expect("plain data becomes JSON");
         }
         Ok(Some((Bytes::from(out), Some((chunks, before)))))
@@ -272,8 +405,15 @@ fn listing(
 async fn read(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
     let offset = bytes(&params, &["offset", "o"], "offset")?.unwrap_or(0);
     let count = bytes(&params, &["count", "n"], "count")?;
-    let stream = files(&node, &params)?.read(&path(&params, 0, "path")?, offset, count).await?;
-    reply::stream(StreamType::Bytes, params.trailers, stream.map_err(HttpError::from)).await
+    let stream = files(&node, &params)?
+        .read(&path(&params, 0, "path")?, offset, count)
+        .await?;
+    reply::stream(
+        StreamType::Bytes,
+        params.trailers,
+        stream.map_err(HttpError::from),
+    )
+    .await
 }
 
 /// Writes the form's first part into a file.
@@ -288,12 +428,19 @@ async fn write(State(node): State<Node>, params: Params, mut form: Form) -> Empt
         style: style(&params)?.unwrap_or_default(),
         attributes: attributes(&params)?,
     };
-    let mode =
-        WriteMode { append: flag(&params, &["append"], false)?, exclusive: flag(&params, &["exclusive"], false)? };
+    let mode = WriteMode {
+        append: flag(&params, &["append"], false)?,
+        exclusive: flag(&params, &["exclusive"], false)?,
+    };
 
     let (path, flush) = (path(&params, 0, "path")?, flushed(&params)?);
-    let part = form.next_part().await?.ok_or_else(|| form::missing("data"))?;
-    Ok(files(&node, &params)?.write_in_mode(&path, &options, mode, part.pieces(), flush).await?)
+    let part = form
+        .next_part()
+        .await?
+        .ok_or_else(|| form::missing("data"))?;
+    Ok(files(&node, &params)?
+        .write_in_mode(&path, &options, mode, part.pieces(), flush)
+        .await?)
 }
 
 /// Creates a directory.
@@ -303,7 +450,9 @@ async fn mkdir(State(node): State<Node>, params: Params) -> EmptyReply {
         style: style(&params)?.unwrap_or_default(),
         attributes: attributes(&params)?.unwrap_or_default(),
     };
-    Ok(files(&node, &params)?.mkdir(&path(&params, 0, "path")?, &options, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .mkdir(&path(&params, 0, "path")?, &options, flushed(&params)?)
+        .await?)
 }
 
 /// Copies an IPFS path or a path of the tree.
@@ -314,12 +463,18 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
         style: style(&params)?.unwrap_or_default(),
     };
     let (from, mut to) = source_and_dest(&params)?;
-    let (resolved, dest) = (resolve_name(&node, &params, from).await?, arg(&params, 1, "dest")?);
+    let (resolved, dest) = (
+        resolve_name(&node, &params, from).await?,
+        arg(&params, 1, "dest")?,
+    );
     if resolved.is_some() && dest.ends_with('/') {
-        to = FilesPath::parse(&format!("{dest}{}", ContentPath::file_name(from))).map_err(ContentError::from)?;
+        to = FilesPath::parse(&format!("{dest}{}", ContentPath::file_name(from)))
+            .map_err(ContentError::from)?;
     }
     let from = resolved.as_deref().unwrap_or(from);
-    Ok(files(&node, &params)?.cp(from, &to, &options, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .cp(from, &to, &options, flushed(&params)?)
+        .await?)
 }
 
 /// Moves a file or directory.
@@ -327,9 +482,13 @@ async fn mv(State(node): State<Node>, params: Params) -> EmptyReply {
     let from = path(&params, 0, "source")?;
     let (_, to) = source_and_dest(&params)?;
     // Kubo has no such option, but kubo-rpc-client sends it.
-    let parents = flag(&params, &["parents", "p"], false)?.then(|| style(&params)).transpose()?;
+    let parents = flag(&params, &["parents", "p"], false)?
+        .then(|| style(&params))
+        .transpose()?;
     let parents = parents.map(Option::unwrap_or_default);
-    Ok(files(&node, &params)?.mv_making(&from, &to, parents, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .mv_making(&from, &to, parents, flushed(&params)?)
+        .await?)
 }
 
 /// The most paths that the error of `files/rm` names.
@@ -343,7 +502,10 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     }
     arg(&params, 0, "path")?;
     let paths: Vec<String> = params.args().map(str::to_owned).collect();
-    let (recursive, force) = (flag(&params, &["recursive", "r"], false)?, flag(&params, &["force"], false)?);
+    let (recursive, force) = (
+        flag(&params, &["recursive", "r"], false)?,
+        flag(&params, &["force"], false)?,
+    );
     let mut failures = files(&node, &params)?.rm(&paths, recursive, force).await?;
     if failures.is_empty() {
         return Ok(());
@@ -355,7 +517,10 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
         failures.push(format!("and {unlisted} more"));
     }
     heavy::step(failures.iter().map(String::len).sum()).await;
-    Err(HttpError::new(crate::base::Kind::NotFound, format!("can't remove some files: {}", failures.join("; "))))
+    Err(HttpError::new(
+        crate::base::Kind::NotFound,
+        format!("can't remove some files: {}", failures.join("; ")),
+    ))
 }
 
 /// Makes all changes durable.
@@ -369,13 +534,17 @@ async fn flush(State(node): State<Node>, params: Params) -> Result<Json<FlushRep
 /// Changes the CID version or hash function of a directory.
 async fn chcid(State(node): State<Node>, params: Params) -> EmptyReply {
     let path = FilesPath::parse(params.args().next().unwrap_or("/")).map_err(ContentError::from)?;
-    Ok(files(&node, &params)?.chcid(&path, style(&params)?, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .chcid(&path, style(&params)?, flushed(&params)?)
+        .await?)
 }
 
 /// Sets permissions.
 async fn chmod(State(node): State<Node>, params: Params) -> EmptyReply {
     let mode = octal(arg(&params, 0, "mode")?)?;
-    Ok(files(&node, &params)?.chmod(&path(&params, 1, "path")?, mode, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .chmod(&path(&params, 1, "path")?, mode, flushed(&params)?)
+        .await?)
 }
 
 /// Sets the modification time; the default is now.
@@ -386,9 +555,14 @@ async fn touch(State(node): State<Node>, params: Params) -> EmptyReply {
             let now = time::unix_ms();
             ((now / 1000) as i64, (now % 1000) as u32 * 1_000_000)
         }
-        seconds => (seconds.saturating_add(i64::from(nanos / 1_000_000_000)), nanos % 1_000_000_000),
+        seconds => (
+            seconds.saturating_add(i64::from(nanos / 1_000_000_000)),
+            nanos % 1_000_000_000,
+        ),
     };
-    Ok(files(&node, &params)?.touch(&path(&params, 0, "path")?, mtime, flushed(&params)?).await?)
+    Ok(files(&node, &params)?
+        .touch(&path(&params, 0, "path")?, mtime, flushed(&params)?)
+        .await?)
 }
 
 /// Replaces the root of the tree; returns the old root.
@@ -399,5 +573,7 @@ async fn chroot(State(node): State<Node>, params: Params) -> Result<Json<FlushRe
     }
     let root = params.args().next().map(cid::parse).transpose()?;
     let old = files(&node, &params)?.chroot(root).await?;
-    Ok(Json(FlushReply { cid: old.to_string() }))
+    Ok(Json(FlushReply {
+        cid: old.to_string(),
+    }))
 }

@@ -59,7 +59,10 @@ impl BodyGate {
                 return Poll::Pending;
             }
             let piece = body.poll_next_unpin(cx);
-            gate.state.store(if piece.is_ready() { CLOSED } else { STARVED }, Ordering::Relaxed);
+            gate.state.store(
+                if piece.is_ready() { CLOSED } else { STARVED },
+                Ordering::Relaxed,
+            );
             if let Poll::Ready(Some(Ok(bytes))) = &piece {
                 gate.passed.fetch_add(bytes.len(), Ordering::Relaxed);
             }
@@ -68,7 +71,11 @@ impl BodyGate {
     }
 
     /// Polls `read` on the buffered pieces, and opens the gate only while it is pending.
-    fn poll_read<T>(&self, cx: &mut Context<'_>, mut read: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+    fn poll_read<T>(
+        &self,
+        cx: &mut Context<'_>,
+        mut read: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Poll<T> {
         self.state.store(CLOSED, Ordering::Relaxed);
         loop {
             let result = read(cx);
@@ -88,24 +95,39 @@ pub struct Form {
 impl Form {
     /// The next part; skips the rest of the one before.
     pub async fn next_part(&mut self) -> Result<Option<Part<'_>>, HttpError> {
-        let Form { parts: Some(parts), gate } = self else { return Ok(None) };
+        let Form {
+            parts: Some(parts),
+            gate,
+        } = self
+        else {
+            return Ok(None);
+        };
         heavy::step(0).await;
         let mut next = pin!(parts.next_field());
         gate.passed.store(0, Ordering::Relaxed);
         let mut read = |cx: &mut Context<'_>| match next.as_mut().poll(cx) {
             Poll::Pending if gate.passed.load(Ordering::Relaxed) > MAX_PREAMBLE_BYTES => {
                 let why = "no part begins within a megabyte; is the boundary that of the header?";
-                Poll::Ready(Err(HttpError::usage(format!("the form cannot be read: {why}"))))
+                Poll::Ready(Err(HttpError::usage(format!(
+                    "the form cannot be read: {why}"
+                ))))
             }
             field => field.map_err(form_error),
         };
         let field = poll_fn(|cx| gate.poll_read(cx, &mut read)).await?;
-        Ok(field.map(|field| Part { field, gate: gate.clone() }))
+        Ok(field.map(|field| Part {
+            field,
+            gate: gate.clone(),
+        }))
     }
 
     /// The bytes of the next part, the required argument `what`.
     pub async fn file(&mut self, what: &str) -> Result<Bytes, HttpError> {
-        self.next_part().await?.ok_or_else(|| missing(what))?.bytes().await
+        self.next_part()
+            .await?
+            .ok_or_else(|| missing(what))?
+            .bytes()
+            .await
     }
 }
 
@@ -117,14 +139,19 @@ impl<S: Send + Sync> FromRequest<S> for Form {
         let request = request.map(|body| gate.wrap(body));
         match <Multipart as OptionalFromRequest<S>>::from_request(request, state).await {
             Ok(parts) => Ok(Form { parts, gate }),
-            Err(error) => Err(HttpError::usage(format!("the form cannot be read: {}", error.body_text()))),
+            Err(error) => Err(HttpError::usage(format!(
+                "the form cannot be read: {}",
+                error.body_text()
+            ))),
         }
     }
 }
 
 /// The error for a missing file argument.
 pub fn missing(what: &str) -> HttpError {
-    HttpError::usage(format!("file argument '{what}' is required; send it as multipart/form-data"))
+    HttpError::usage(format!(
+        "file argument '{what}' is required; send it as multipart/form-data"
+    ))
 }
 
 /// The query parameters with all arguments. Kubo's clients send arguments from standard input as the lines of a file,
@@ -155,10 +182,15 @@ fn add_lines(params: &mut Params, file: &[u8]) -> Result<(), HttpError> {
     let text = String::from_utf8_lossy(file);
     for (index, line) in text.lines().enumerate() {
         if index == MAX_ARGS {
-            return Err(HttpError::usage(format!("more than {MAX_ARGS} arguments; split them over several requests")));
+            return Err(HttpError::usage(format!(
+                "more than {MAX_ARGS} arguments; split them over several requests"
+            )));
         }
         if line.len() > MAX_ARG_BYTES {
-            return Err(HttpError::usage(format!("argument {} is longer than {MAX_ARG_BYTES} bytes", index + 1)));
+            return Err(HttpError::usage(format!(
+                "argument {} is longer than {MAX_ARG_BYTES} bytes",
+                index + 1
+            )));
         }
 
         let arg = line.trim();
@@ -237,12 +269,16 @@ mod tests {
     const PARTS: usize = 1000;
 
     fn request(body: Body) -> Request {
-        let head = Request::builder().method("POST").header("content-type", "multipart/form-data; boundary=b");
+        let head = Request::builder()
+            .method("POST")
+            .header("content-type", "multipart/form-data; boundary=b");
         head.body(body).unwrap()
     }
 
     async fn form(body: Body) -> Form {
-        <Form as FromRequest<()>>::from_request(request(body), &()).await.unwrap()
+        <Form as FromRequest<()>>::from_request(request(body), &())
+            .await
+            .unwrap()
     }
 
     /// A body that is pending at the first poll and complete at the second.
@@ -266,10 +302,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_form_arriving_between_two_polls_is_read() {
-        let mut bare = <Multipart as FromRequest<()>>::from_request(request(late()), &()).await.unwrap();
-        assert!(bare.next_field().await.is_err(), "multer is mended: the end of a body needs no care");
+        let mut bare = <Multipart as FromRequest<()>>::from_request(request(late()), &())
+            .await
+            .unwrap();
+        assert!(
+            bare.next_field().await.is_err(),
+            "multer is mended: the end of a body needs no care"
+        );
         let mut form = form(late()).await;
-        assert_eq!(form.next_part().await.unwrap().unwrap().bytes().await.unwrap(), "bytes");
+        assert_eq!(
+            form.next_part()
+                .await
+                .unwrap()
+                .unwrap()
+                .bytes()
+                .await
+                .unwrap(),
+            "bytes"
+        );
         assert!(form.next_part().await.unwrap().is_none());
     }
 
@@ -279,7 +329,11 @@ mod tests {
         let counted = taken.clone();
         let pieces = stream::iter(0..=PARTS).map(move |n| {
             counted.store(n + 1, Ordering::Relaxed);
-            let last = if n == PARTS { "--\r\n".to_owned() } else { format!("\r\na: b\r\n\r\nthis is {n}\r\n") };
+            let last = if n == PARTS {
+                "--\r\n".to_owned()
+            } else {
+                format!("\r\na: b\r\n\r\nthis is {n}\r\n")
+            };
             Ok::<_, std::io::Error>(format!("--b{last}"))
         });
         (Body::from_stream(pieces), taken)
@@ -288,9 +342,15 @@ mod tests {
     #[tokio::test]
     async fn the_body_is_read_no_faster_than_its_parts() {
         let (body, taken) = many();
-        let mut bare = <Multipart as FromRequest<()>>::from_request(request(body), &()).await.unwrap();
+        let mut bare = <Multipart as FromRequest<()>>::from_request(request(body), &())
+            .await
+            .unwrap();
         assert!(bare.next_field().await.unwrap().is_some());
-        assert_eq!(taken.load(Ordering::Relaxed), PARTS + 1, "multer is mended: a form needs no tap");
+        assert_eq!(
+            taken.load(Ordering::Relaxed),
+            PARTS + 1,
+            "multer is mended: a form needs no tap"
+        );
         let (body, taken) = many();
         let mut form = form(body).await;
         for n in 0..PARTS {
@@ -315,13 +375,21 @@ mod tests {
         });
         let mut form = form(Body::from_stream(pieces)).await;
         let refused = form.next_part().await.err().unwrap().to_string();
-        assert!(refused.contains("boundary") && taken.load(Ordering::Relaxed) < 20, "{refused}, {taken:?}");
+        assert!(
+            refused.contains("boundary") && taken.load(Ordering::Relaxed) < 20,
+            "{refused}, {taken:?}"
+        );
     }
 
     #[tokio::test]
     async fn a_form_arriving_byte_by_byte_is_read() {
         let (body, _) = many();
-        let bytes = body.into_data_stream().map_ok(|piece| piece.to_vec()).try_concat().await.unwrap();
+        let bytes = body
+            .into_data_stream()
+            .map_ok(|piece| piece.to_vec())
+            .try_concat()
+            .await
+            .unwrap();
         let slow = stream::iter(bytes).then(|byte| async move {
             tokio::task::yield_now().await;
             Ok::<_, std::io::Error>(vec![byte])
@@ -337,7 +405,12 @@ mod tests {
     #[tokio::test]
     async fn a_truncated_form_is_rejected() {
         let (body, _) = many();
-        let bytes = body.into_data_stream().map_ok(|piece| piece.to_vec()).try_concat().await.unwrap();
+        let bytes = body
+            .into_data_stream()
+            .map_ok(|piece| piece.to_vec())
+            .try_concat()
+            .await
+            .unwrap();
         for cut in 0..100 {
             let mut form = form(Body::from(bytes[..cut].to_vec())).await;
             let refused = async {

@@ -17,23 +17,41 @@ pub fn upload(data: &[u8]) {
         Some(at) => (&data[..at], &data[at + 1..]),
         None => (data, &b""[..]),
     };
-    let Ok(value) = HeaderValue::from_bytes(line) else { return };
-    let head = checked(&HeaderMap::from_iter([(header::CONTENT_DISPOSITION, value)]));
-    let form = [&b"--X\r\nContent-Disposition: "[..], line, b"\r\n\r\n", content, b"\r\n--X--\r\n"].concat();
+    let Ok(value) = HeaderValue::from_bytes(line) else {
+        return;
+    };
+    let head = checked(&HeaderMap::from_iter([(
+        header::CONTENT_DISPOSITION,
+        value,
+    )]));
+    let form = [
+        &b"--X\r\nContent-Disposition: "[..],
+        line,
+        b"\r\n\r\n",
+        content,
+        b"\r\n--X--\r\n",
+    ]
+    .concat();
     if content.windows(3).any(|bytes| bytes == b"--X") {
         return;
     }
     // The parser may reject the header.
     if let Some(found) = parts(form) {
-        assert!(matches!(&found[..], [(path, bytes)] if *path == head.path && bytes == content), "{found:?}");
+        assert!(
+            matches!(&found[..], [(path, bytes)] if *path == head.path && bytes == content),
+            "{found:?}"
+        );
     }
 }
 
 fn parts(body: Vec<u8>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
-    let request = Request::post("/").header(header::CONTENT_TYPE, "multipart/form-data; boundary=X");
+    let request =
+        Request::post("/").header(header::CONTENT_TYPE, "multipart/form-data; boundary=X");
     let request = request.body(Body::from(body)).expect("it is a request");
     block_on(async {
-        let mut form = <Form as FromRequest<()>>::from_request(request, &()).await.ok()?;
+        let mut form = <Form as FromRequest<()>>::from_request(request, &())
+            .await
+            .ok()?;
         let mut out = Vec::new();
         while let Some(part) = form.next_part().await.ok()? {
             let head = checked(part.headers());
@@ -48,7 +66,11 @@ fn checked(headers: &HeaderMap) -> PartHeaders {
     let head = PartHeaders::read(headers);
     let names = || head.path.split(|byte| *byte == b'/');
     assert!(head.path.is_empty() || names().all(|name| !matches!(name, b"" | b"." | b"..")));
-    assert!(head.attributes.mtime.is_none_or(|(_, nanos)| nanos < 1_000_000_000));
+    assert!(
+        head.attributes
+            .mtime
+            .is_none_or(|(_, nanos)| nanos < 1_000_000_000)
+    );
     assert!(head.attributes.mode.is_none_or(|mode| mode <= 0o7777));
     head
 }

@@ -25,24 +25,35 @@ const IDENTIFY_LIMIT: Duration = Duration::from_secs(5);
 pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply>, HttpError> {
     let own = node.peer_id();
     // `b58mh` is Kubo's name for the default form.
-    let base = params.text("peerid-base").filter(|base| !["", "b58mh"].contains(base));
+    let base = params
+        .text("peerid-base")
+        .filter(|base| !["", "b58mh"].contains(base));
     let base = base.map(cids::base_named).transpose()?;
     let peer = match params.args().next().filter(|t| !t.is_empty()) {
         Some(text) => cids::peer_named(&crate::http::rest::member_names::id_of(&node, text).await?)
             .ok_or_else(|| HttpError::no_peer_id(text))?,
         None => own,
     };
-    let mut reply = if peer == own { this(&node) } else { other(&node, peer, &params).await? };
+    let mut reply = if peer == own {
+        this(&node)
+    } else {
+        other(&node, peer, &params).await?
+    };
     reply.protocols.sort_unstable();
     reply.protocols.dedup();
-    reply.id = base.and_then(|base| cids::of_peer(&peer, base)).unwrap_or_else(|| peer.to_string());
+    reply.id = base
+        .and_then(|base| cids::of_peer(&peer, base))
+        .unwrap_or_else(|| peer.to_string());
     Ok(Json(reply))
 }
 
 fn this(node: &Node) -> IdReply {
     let own = node.peer_id();
     let (addresses, protocols) = match node.online() {
-        Ok(online) => (online.net.peers().announce_addrs(), online.net.peers().protocols()),
+        Ok(online) => (
+            online.net.peers().announce_addrs(),
+            online.net.peers().protocols(),
+        ),
         Err(_) => Default::default(),
     };
     IdReply {
@@ -57,21 +68,37 @@ fn this(node: &Node) -> IdReply {
 async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, HttpError> {
     let net = &node.online()?.net;
     let peers = net.peers();
-    let known = || peers.connected().into_iter().find(|info| info.peer == peer && info.agent_version.is_some());
+    let known = || {
+        peers
+            .connected()
+            .into_iter()
+            .find(|info| info.peer == peer && info.agent_version.is_some())
+    };
     if known().is_none() && !params.flag("offline")?.unwrap_or(false) {
         let mut events = peers.subscribe();
         if !peers.is_connected(&peer) {
             node.online()?.exchange.http().connect(peer).await?;
         }
-        let identified = async { while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {} };
+        let identified = async {
+            while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {}
+        };
         // Without an identify message its fields stay empty.
         let _ = tokio::time::timeout(IDENTIFY_LIMIT, identified).await;
     }
     let info = known();
     Ok(IdReply {
-        public_key: key_within(&peer).map(|key| data_encoding::BASE64.encode(key)).unwrap_or_default(),
-        addresses: peers.addresses_of(&peer).iter().map(|a| format!("{a}/p2p/{peer}")).collect(),
-        agent_version: info.as_ref().and_then(|info| info.agent_version.clone()).unwrap_or_default(),
+        public_key: key_within(&peer)
+            .map(|key| data_encoding::BASE64.encode(key))
+            .unwrap_or_default(),
+        addresses: peers
+            .addresses_of(&peer)
+            .iter()
+            .map(|a| format!("{a}/p2p/{peer}"))
+            .collect(),
+        agent_version: info
+            .as_ref()
+            .and_then(|info| info.agent_version.clone())
+            .unwrap_or_default(),
         protocols: info.map(|info| info.protocols).unwrap_or_default(),
         ..IdReply::default()
     })

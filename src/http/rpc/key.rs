@@ -27,16 +27,28 @@ pub(super) fn rows() -> Vec<Route> {
             .args("The old name and the new one")
             .flag("force", "Replace a key that has the new name"),
         Route::post("/api/v0/key/rm", Scope::Admin, "Remove keys", remove).args("Their names"),
-        Route::post("/api/v0/key/import", Scope::Admin, "Store the key of a protobuf or PEM file", import)
-            .arg("Its name"),
-        Route::post("/api/v0/key/sign", Scope::Admin, "Sign a file", sign).text("key", "Name or ID of the key"),
-        Route::post("/api/v0/key/verify", Scope::Admin, "Check the signature of a file", verify)
-            .unaudited()
-            .text("key", "Name or ID of the key")
-            .text("signature", "The signature in a multibase")
-            .required(),
+        Route::post(
+            "/api/v0/key/import",
+            Scope::Admin,
+            "Store the key of a protobuf or PEM file",
+            import,
+        )
+        .arg("Its name"),
+        Route::post("/api/v0/key/sign", Scope::Admin, "Sign a file", sign)
+            .text("key", "Name or ID of the key"),
+        Route::post(
+            "/api/v0/key/verify",
+            Scope::Admin,
+            "Check the signature of a file",
+            verify,
+        )
+        .unaudited()
+        .text("key", "Name or ID of the key")
+        .text("signature", "The signature in a multibase")
+        .required(),
     ];
-    rows.map(|row| row.text("ipns-base", "Multibase of IDs, or b58mh; by default base36")).into()
+    rows.map(|row| row.text("ipns-base", "Multibase of IDs, or b58mh; by default base36"))
+        .into()
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -89,72 +101,158 @@ impl IdText {
     }
 
     pub fn id(self, id: PeerId) -> String {
-        self.0.and_then(|base| cids::of_peer(&id, base)).unwrap_or_else(|| id.to_string())
+        self.0
+            .and_then(|base| cids::of_peer(&id, base))
+            .unwrap_or_else(|| id.to_string())
     }
 
     fn key(self, key: KeyInfo) -> KeyReply {
-        KeyReply { name: key.name, id: self.id(key.id) }
+        KeyReply {
+            name: key.name,
+            id: self.id(key.id),
+        }
     }
 
     fn keys(self, keys: Vec<KeyInfo>) -> KeysReply {
-        KeysReply { keys: keys.into_iter().map(|key| self.key(key)).collect() }
+        KeysReply {
+            keys: keys.into_iter().map(|key| self.key(key)).collect(),
+        }
     }
 }
 
 /// The option `key`.
 pub(super) fn chosen(params: &Params) -> String {
-    params.text("key").filter(|key| !key.is_empty()).unwrap_or(OWN_KEY).to_owned()
+    params
+        .text("key")
+        .filter(|key| !key.is_empty())
+        .unwrap_or(OWN_KEY)
+        .to_owned()
 }
 
 async fn generate(State(node): State<Node>, params: Params) -> Result<Json<KeyReply>, HttpError> {
     let (text, name) = (IdText::of(&params)?, params.arg("name")?.to_owned());
-    let algorithm = params.text("type").filter(|text| !text.is_empty()).unwrap_or("ed25519").to_owned();
+    let algorithm = params
+        .text("type")
+        .filter(|text| !text.is_empty())
+        .unwrap_or("ed25519")
+        .to_owned();
     // Go's client sends -1 for the default.
-    let bits = params.number::<i32>("size")?.or(params.number("s")?).and_then(|bits| u32::try_from(bits).ok());
-    Ok(Json(text.key(node.names().keys(move |keys| keys.generate(&name, &algorithm, bits)).await?)))
+    let bits = params
+        .number::<i32>("size")?
+        .or(params.number("s")?)
+        .and_then(|bits| u32::try_from(bits).ok());
+    Ok(Json(
+        text.key(
+            node.names()
+                .keys(move |keys| keys.generate(&name, &algorithm, bits))
+                .await?,
+        ),
+    ))
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Json<KeysReply>, HttpError> {
     let text = IdText::of(&params)?;
-    Ok(Json(text.keys(node.names().keys(|keys| keys.list()).await?)))
+    Ok(Json(
+        text.keys(node.names().keys(|keys| keys.list()).await?),
+    ))
 }
 
-async fn rename(State(node): State<Node>, params: Params) -> Result<Json<KeyRenameReply>, HttpError> {
+async fn rename(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<KeyRenameReply>, HttpError> {
     let (text, was) = (IdText::of(&params)?, params.arg("name")?.to_owned());
-    let to = params.args().nth(1).ok_or_else(|| HttpError::usage("argument \"newName\" is required"))?.to_owned();
-    let (from, force) = (was.clone(), params.flag("force")?.or(params.flag("f")?).unwrap_or(false));
-    let (key, overwrite) = node.names().keys(move |keys| keys.rename(&from, &to, force)).await?;
-    Ok(Json(KeyRenameReply { was, now: key.name, id: text.id(key.id), overwrite }))
+    let to = params
+        .args()
+        .nth(1)
+        .ok_or_else(|| HttpError::usage("argument \"newName\" is required"))?
+        .to_owned();
+    let (from, force) = (
+        was.clone(),
+        params.flag("force")?.or(params.flag("f")?).unwrap_or(false),
+    );
+    let (key, overwrite) = node
+        .names()
+        .keys(move |keys| keys.rename(&from, &to, force))
+        .await?;
+    Ok(Json(KeyRenameReply {
+        was,
+        now: key.name,
+        id: text.id(key.id),
+        overwrite,
+    }))
 }
 
-async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json<KeysReply>, HttpError> {
+async fn remove(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<KeysReply>, HttpError> {
     params.arg("name")?;
-    let (text, names) = (IdText::of(&params)?, params.args().map(str::to_owned).collect::<Vec<_>>());
-    Ok(Json(text.keys(node.names().keys(move |keys| keys.remove(&names)).await?)))
+    let (text, names) = (
+        IdText::of(&params)?,
+        params.args().map(str::to_owned).collect::<Vec<_>>(),
+    );
+    Ok(Json(text.keys(
+        node.names().keys(move |keys| keys.remove(&names)).await?,
+    )))
 }
 
-async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Result<Json<KeyReply>, HttpError> {
+async fn import(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Json<KeyReply>, HttpError> {
     let (text, name) = (IdText::of(&params)?, params.arg("name")?.to_owned());
     let file = form.file("key").await?;
-    Ok(Json(text.key(node.names().keys(move |keys| keys.import(&name, &file)).await?)))
+    Ok(Json(
+        text.key(
+            node.names()
+                .keys(move |keys| keys.import(&name, &file))
+                .await?,
+        ),
+    ))
 }
 
-async fn sign(State(node): State<Node>, params: Params, mut form: Form) -> Result<Json<KeySignReply>, HttpError> {
+async fn sign(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Json<KeySignReply>, HttpError> {
     let (text, key) = (IdText::of(&params)?, chosen(&params));
     let message = form.file("data").await?;
-    let (key, signature) = node.names().keys(move |keys| keys.sign(&key, &message)).await?;
-    Ok(Json(KeySignReply { key: text.key(key), signature: multibase::encode(Base::Base64Url, signature) }))
+    let (key, signature) = node
+        .names()
+        .keys(move |keys| keys.sign(&key, &message))
+        .await?;
+    Ok(Json(KeySignReply {
+        key: text.key(key),
+        signature: multibase::encode(Base::Base64Url, signature),
+    }))
 }
 
 /// The longest text of a signature: that of an RSA key of 8,192 bits, in base2.
 const MAX_SIGNATURE_BYTES: usize = 8193;
 
-async fn verify(State(node): State<Node>, params: Params, mut form: Form) -> Result<Json<KeyVerifyReply>, HttpError> {
+async fn verify(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Json<KeyVerifyReply>, HttpError> {
     let (text, key) = (IdText::of(&params)?, chosen(&params));
     let signature = params.text("signature").unwrap_or_default().trim();
-    let (_, signature) = id_text::decode_multibase(signature, MAX_SIGNATURE_BYTES)
-        .map_err(|_| HttpError::invalid("the signature is no multibase text; give it as 'key sign' has printed it"))?;
+    let (_, signature) =
+        id_text::decode_multibase(signature, MAX_SIGNATURE_BYTES).map_err(|_| {
+            HttpError::invalid(
+                "the signature is no multibase text; give it as 'key sign' has printed it",
+            )
+        })?;
     let message = form.file("data").await?;
-    let (key, signature_valid) = node.names().keys(move |keys| keys.verify(&key, &message, &signature)).await?;
-    Ok(Json(KeyVerifyReply { key: text.key(key), signature_valid }))
+    let (key, signature_valid) = node
+        .names()
+        .keys(move |keys| keys.verify(&key, &message, &signature))
+        .await?;
+    Ok(Json(KeyVerifyReply {
+        key: text.key(key),
+        signature_valid,
+    }))
 }

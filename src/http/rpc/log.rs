@@ -35,10 +35,21 @@ pub(crate) struct LogLevelReply {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/log/level", Scope::Admin, "Show or change log levels", level)
-            .args("A subsystem or `all`, then its new level or `default`")
-            .optional(),
-        Route::post("/api/v0/log/ls", Scope::Admin, "List the subsystems of the log", list).unaudited(),
+        Route::post(
+            "/api/v0/log/level",
+            Scope::Admin,
+            "Show or change log levels",
+            level,
+        )
+        .args("A subsystem or `all`, then its new level or `default`")
+        .optional(),
+        Route::post(
+            "/api/v0/log/ls",
+            Scope::Admin,
+            "List the subsystems of the log",
+            list,
+        )
+        .unaudited(),
         Route::post("/api/v0/log/tail", Scope::Admin, "Follow the log", tail)
             .text("log-level", "Leave out entries below this level")
             .lines::<LogEntry>()
@@ -48,18 +59,31 @@ pub(super) fn rows() -> Vec<Route> {
 
 async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, HttpError> {
     let (log, mut args) = (&daemon.serving.log, params.args());
-    let (name, levels) = (args.next().map(|name| if name == "all" { "*" } else { name }), log.levels());
+    let (name, levels) = (
+        args.next()
+            .map(|name| if name == "all" { "*" } else { name }),
+        log.levels(),
+    );
     let Some((name, level)) = name.zip(args.next()) else {
         let asked = match name {
             None => vec![("", "")],
             Some("*") => subsystems().chain([("(default)", "")]).collect(),
             Some(name) => vec![(name, target_of(name)?)],
         };
-        let levels =
-            asked.into_iter().map(|(name, target)| (name.to_owned(), levels.get(target).to_string())).collect();
-        return Ok(Json(LogLevelReply { levels, ..LogLevelReply::default() }));
+        let levels = asked
+            .into_iter()
+            .map(|(name, target)| (name.to_owned(), levels.get(target).to_string()))
+            .collect();
+        return Ok(Json(LogLevelReply {
+            levels,
+            ..LogLevelReply::default()
+        }));
     };
-    let level = if level == "default" { levels.get("") } else { level_named(level).map_err(HttpError::invalid)? };
+    let level = if level == "default" {
+        levels.get("")
+    } else {
+        level_named(level).map_err(HttpError::invalid)?
+    };
     if name == "*" {
         log.change(|levels| *levels = Levels::all(level));
     } else {
@@ -68,22 +92,41 @@ async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, Ht
     }
     let message = format!("Changed log level of '{name}' to '{level}'");
     tracing::info!("{message}");
-    Ok(Json(LogLevelReply { message: message + "\n", ..LogLevelReply::default() }))
+    Ok(Json(LogLevelReply {
+        message: message + "\n",
+        ..LogLevelReply::default()
+    }))
 }
 
 fn target_of(name: &str) -> Result<&'static str, HttpError> {
-    let unknown =
-        || HttpError::new(Kind::NotFound, format!("No such logger: '{name:.40}'; 'ipfs-kit log ls' lists them"));
-    subsystems().find(|(known, _)| *known == name).map(|(_, target)| target).ok_or_else(unknown)
+    let unknown = || {
+        HttpError::new(
+            Kind::NotFound,
+            format!("No such logger: '{name:.40}'; 'ipfs-kit log ls' lists them"),
+        )
+    };
+    subsystems()
+        .find(|(known, _)| *known == name)
+        .map(|(_, target)| target)
+        .ok_or_else(unknown)
 }
 
 async fn list() -> Json<Strings> {
-    Json(Strings { strings: subsystems().map(|(name, _)| name.to_owned()).collect() })
+    Json(Strings {
+        strings: subsystems().map(|(name, _)| name.to_owned()).collect(),
+    })
 }
 
 async fn tail(daemon: Daemon, params: Params) -> Result<Response, HttpError> {
-    let wanted = params.text("log-level").filter(|level| !level.is_empty()).map_or(Ok(LevelFilter::TRACE), level_named);
-    let entries = daemon.serving.log.tail.follow(wanted.map_err(HttpError::invalid)?);
+    let wanted = params
+        .text("log-level")
+        .filter(|level| !level.is_empty())
+        .map_or(Ok(LevelFilter::TRACE), level_named);
+    let entries = daemon
+        .serving
+        .log
+        .tail
+        .follow(wanted.map_err(HttpError::invalid)?);
     // The empty piece sends the head before the first entry. Kubo's command expects bytes, not values.
     let pieces = reply::once(Bytes::new()).chain(reply::json_lines(entries.map(Ok)));
     reply::stream(reply::StreamType::Bytes, params.trailers, pieces.boxed()).await

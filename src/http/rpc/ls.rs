@@ -26,12 +26,18 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
     let flag = |name: &str| params.flag(name).map(|on| on.unwrap_or(true));
     // Both options need the entry's block.
     let (kinds, sizes) = (flag("resolve-type")?, flag("size")?);
-    let options = LsOptions { look: kinds || sizes, lenient: false };
+    let options = LsOptions {
+        look: kinds || sizes,
+        lenient: false,
+    };
     params.arg("ipfs-path")?;
     let mut paths = Vec::new();
     for arg in params.args() {
         heavy::step(arg.len()).await;
-        paths.push((arg.to_owned(), params.names(&node)?.resolve_path(arg).await?));
+        paths.push((
+            arg.to_owned(),
+            params.names(&node)?.resolve_path(arg).await?,
+        ));
     }
     if params.flag("stream")?.unwrap_or(false) {
         let lines = stream::iter(paths).flat_map(move |(hash, path)| {
@@ -51,7 +57,12 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
 }
 
 fn single_link(hash: &str, entry: LsEntry, text: CidText) -> LsReply {
-    LsReply { objects: vec![LsObject { hash: hash.to_owned(), links: vec![LsLink::new(entry, text)] }] }
+    LsReply {
+        objects: vec![LsObject {
+            hash: hash.to_owned(),
+            links: vec![LsLink::new(entry, text)],
+        }],
+    }
 }
 
 async fn sorted_links(
@@ -64,8 +75,11 @@ async fn sorted_links(
     let mut links = Vec::new();
     let mut entries = content.ls_stream(path, options);
     while let Some(entry) = entries.try_next().await? {
-        let full =
-            || HttpError::invalid(format!("over {MAX_SORTED} entries are not listed at once; ask with stream=true"));
+        let full = || {
+            HttpError::invalid(format!(
+                "over {MAX_SORTED} entries are not listed at once; ask with stream=true"
+            ))
+        };
         *remaining = remaining.checked_sub(1).ok_or_else(full)?;
         heavy::step(entry.name.len()).await;
         links.push(LsLink::new(entry, text));

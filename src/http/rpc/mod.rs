@@ -76,12 +76,20 @@ pub(super) fn with_deadline(
     node: Node,
     handler: &'static BoxedHandler,
 ) -> BoxFuture<'static, Response> {
-    if !request.uri().query().is_some_and(|query| query.contains("timeout")) {
+    if !request
+        .uri()
+        .query()
+        .is_some_and(|query| query.contains("timeout"))
+    {
         return handler(request, node);
     }
-    let inner = service_fn(move |request: Request| handler(request, node.clone()).map(Ok::<_, Infallible>));
+    let inner =
+        service_fn(move |request: Request| handler(request, node.clone()).map(Ok::<_, Infallible>));
     let limited = middleware::from_fn::<_, (Params, Request)>(deadline::enforce).layer(inner);
-    limited.oneshot(request).unwrap_or_else(|never| match never {}).boxed()
+    limited
+        .oneshot(request)
+        .unwrap_or_else(|never| match never {})
+        .boxed()
 }
 
 /// The node's content with the request's options: timeout, `offline`, `allow-big-block`.
@@ -96,7 +104,11 @@ pub(super) fn content(node: &Node, params: &Params) -> Result<Content, HttpError
     if let Some(request) = waits::request(params) {
         content = content.for_request(request);
     }
-    Ok(if params.flag("offline")?.unwrap_or(false) { content.offline() } else { content })
+    Ok(if params.flag("offline")?.unwrap_or(false) {
+        content.offline()
+    } else {
+        content
+    })
 }
 
 /// Paths of one request that are resolved at once: each may take round trips to a peer.

@@ -32,29 +32,60 @@ const RECORD_TYPE: &str = "application/vnd.ipfs.ipns-record";
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/name/publish", Scope::Admin, "Point the name of a key to a path", publish)
-            .arg("The path")
-            .text("key", "Name or ID of the key; by default self")
-            .flag("resolve", "Check first that the path exists; by default true")
-            .duration("lifetime", "How long the record is valid; by default 48h")
-            .duration("ttl", "How long readers cache it; by default 5m")
-            .number("sequence", "Its sequence number, above the current one")
-            .flag("v1compat", "Add the fields for old nodes; by default true")
-            .text("ipns-base", "Multibase of the name, or b58mh"),
-        Route::post("/api/v0/name/resolve", Scope::Read, "Resolve an IPNS name or a DNSLink", resolve)
-            .arg("The name; by default the node's own")
-            .optional()
-            .flag("recursive", "Follow names that point to names; by default true")
-            .flag("nocache", "Look it up anew")
-            .duration("dht-timeout", "Time limit of the lookup"),
-        Route::post("/api/v0/name/inspect", Scope::Read, "Show the fields of a record", inspect)
-            .text("verify", "The name to verify it against")
-            .flag("dump", "Add a hex dump; by default true"),
-        Route::post("/api/v0/name/get", Scope::Read, "Get the signed record of a name", get)
-            .arg("The name")
-            .bytes(RECORD_TYPE),
-        Route::post("/api/v0/name/put", Scope::Write, "Store a signed record, and republish it until it expires", put)
-            .arg("Its name"),
+        Route::post(
+            "/api/v0/name/publish",
+            Scope::Admin,
+            "Point the name of a key to a path",
+            publish,
+        )
+        .arg("The path")
+        .text("key", "Name or ID of the key; by default self")
+        .flag(
+            "resolve",
+            "Check first that the path exists; by default true",
+        )
+        .duration("lifetime", "How long the record is valid; by default 48h")
+        .duration("ttl", "How long readers cache it; by default 5m")
+        .number("sequence", "Its sequence number, above the current one")
+        .flag("v1compat", "Add the fields for old nodes; by default true")
+        .text("ipns-base", "Multibase of the name, or b58mh"),
+        Route::post(
+            "/api/v0/name/resolve",
+            Scope::Read,
+            "Resolve an IPNS name or a DNSLink",
+            resolve,
+        )
+        .arg("The name; by default the node's own")
+        .optional()
+        .flag(
+            "recursive",
+            "Follow names that point to names; by default true",
+        )
+        .flag("nocache", "Look it up anew")
+        .duration("dht-timeout", "Time limit of the lookup"),
+        Route::post(
+            "/api/v0/name/inspect",
+            Scope::Read,
+            "Show the fields of a record",
+            inspect,
+        )
+        .text("verify", "The name to verify it against")
+        .flag("dump", "Add a hex dump; by default true"),
+        Route::post(
+            "/api/v0/name/get",
+            Scope::Read,
+            "Get the signed record of a name",
+            get,
+        )
+        .arg("The name")
+        .bytes(RECORD_TYPE),
+        Route::post(
+            "/api/v0/name/put",
+            Scope::Write,
+            "Store a signed record, and republish it until it expires",
+            put,
+        )
+        .arg("Its name"),
     ]
 }
 
@@ -107,7 +138,10 @@ impl Inspection {
     pub fn of(bytes: &[u8], verify: Option<&str>, dump: bool) -> Result<Self, NameError> {
         let record = Record::decode(bytes)?;
         let validation = verify.map(key_name).transpose()?.map(|name| {
-            let reason = record.verify(&name, time::unix_ms()).err().map(|error| error.to_string());
+            let reason = record
+                .verify(&name, time::unix_ms())
+                .err()
+                .map(|error| error.to_string());
             Validation {
                 valid: reason.is_none(),
                 reason: reason.unwrap_or_default(),
@@ -123,22 +157,50 @@ impl Inspection {
         };
         let signature_type = if record.has_v1() { "V1+V2" } else { "V2" };
         let hex_dump = if dump { hex_dump(bytes) } else { String::new() };
-        Ok(Inspection { entry, pb_size: bytes.len(), signature_type, hex_dump, validation })
+        Ok(Inspection {
+            entry,
+            pb_size: bytes.len(),
+            signature_type,
+            hex_dump,
+            validation,
+        })
     }
 }
 
 fn value_text(record: &Record) -> String {
-    ContentPath::of_record(record).map_or_else(|| record.value().escape_ascii().to_string(), |path| path.to_string())
+    ContentPath::of_record(record).map_or_else(
+        || record.value().escape_ascii().to_string(),
+        |path| path.to_string(),
+    )
 }
 
 /// In the layout of `hexdump -C`.
 fn hex_dump(bytes: &[u8]) -> String {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(" ");
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
     let line = |(number, row): (usize, &[u8])| {
         let (left, right) = row.split_at(row.len().min(8));
-        let text: String =
-            row.iter().map(|byte| if (32..127).contains(byte) { char::from(*byte) } else { '.' }).collect();
-        format!("{:08x}  {:23}  {:23}  |{text}|\n", number * 16, hex(left), hex(right))
+        let text: String = row
+            .iter()
+            .map(|byte| {
+                if (32..127).contains(byte) {
+                    char::from(*byte)
+                } else {
+                    '.'
+                }
+            })
+            .collect();
+        format!(
+            "{:08x}  {:23}  {:23}  |{text}|\n",
+            number * 16,
+            hex(left),
+            hex(right)
+        )
     };
     bytes.chunks(16).enumerate().map(line).collect()
 }
@@ -146,8 +208,13 @@ fn hex_dump(bytes: &[u8]) -> String {
 /// A name that has records.
 fn key_name(text: &str) -> Result<PeerId, NameError> {
     match ContentPath::parse_named(text)? {
-        ContentPath { root: Root::Name(Name::Key(id)), segments } if segments.is_empty() => Ok(id),
-        path => Err(NameError::Invalid { reason: format!("{path} has no IPNS record: give the ID of a key, k51…") }),
+        ContentPath {
+            root: Root::Name(Name::Key(id)),
+            segments,
+        } if segments.is_empty() => Ok(id),
+        path => Err(NameError::Invalid {
+            reason: format!("{path} has no IPNS record: give the ID of a key, k51…"),
+        }),
     }
 }
 
@@ -168,10 +235,16 @@ fn link(gateway: &str, name: PeerId) -> Option<String> {
 }
 
 async fn publish_reply(node: &Node, text: IdText, published: Published) -> Json<PublishReply> {
-    let Published { name, record, copies } = published;
+    let Published {
+        name,
+        record,
+        copies,
+    } = published;
     // Without a network, the file is that of a daemon that was killed.
-    let gateway =
-        tokio::fs::read_to_string(node.repo().dir().join("gateway")).await.ok().filter(|_| node.online().is_ok());
+    let gateway = tokio::fs::read_to_string(node.repo().dir().join("gateway"))
+        .await
+        .ok()
+        .filter(|_| node.online().is_ok());
     Json(PublishReply {
         name: text.id(name),
         value: value_text(&record),
@@ -181,10 +254,22 @@ async fn publish_reply(node: &Node, text: IdText, published: Published) -> Json<
     })
 }
 
-async fn publish(State(node): State<Node>, Args(params): Args) -> Result<Json<PublishReply>, HttpError> {
-    let (names, text, path) =
-        (params.names(&node)?, IdText::of(&params)?, ContentPath::parse(params.arg("ipfs-path")?)?);
-    let span = |name| params.text(name).filter(|text| !text.is_empty()).map(duration::parse).transpose();
+async fn publish(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<PublishReply>, HttpError> {
+    let (names, text, path) = (
+        params.names(&node)?,
+        IdText::of(&params)?,
+        ContentPath::parse(params.arg("ipfs-path")?)?,
+    );
+    let span = |name| {
+        params
+            .text(name)
+            .filter(|text| !text.is_empty())
+            .map(duration::parse)
+            .transpose()
+    };
     let options = PublishOptions {
         lifetime: span("lifetime")?,
         ttl: span("ttl")?,
@@ -203,34 +288,76 @@ async fn publish(State(node): State<Node>, Args(params): Args) -> Result<Json<Pu
 
 async fn resolve(State(node): State<Node>, params: Params) -> Result<Json<PathReply>, HttpError> {
     let own = node.peer_id().to_string();
-    let path = ContentPath::parse_named(params.args().next().filter(|name| !name.is_empty()).unwrap_or(&own))?;
+    let path = ContentPath::parse_named(
+        params
+            .args()
+            .next()
+            .filter(|name| !name.is_empty())
+            .unwrap_or(&own),
+    )?;
     let names = params.names(&node)?;
-    let names = if params.flag("nocache")?.unwrap_or(false) { names.fresh() } else { names };
+    let names = if params.flag("nocache")?.unwrap_or(false) {
+        names.fresh()
+    } else {
+        names
+    };
     let recursive = params.flag("recursive")?.unwrap_or(true);
-    let limit = params.time("dht-timeout")?.or(params.time("dhtt")?).unwrap_or(std::time::Duration::MAX);
-    let timed_out = HttpError::new(Kind::Timeout, format!("could not resolve name {path} within dht-timeout"));
+    let limit = params
+        .time("dht-timeout")?
+        .or(params.time("dhtt")?)
+        .unwrap_or(std::time::Duration::MAX);
+    let timed_out = HttpError::new(
+        Kind::Timeout,
+        format!("could not resolve name {path} within dht-timeout"),
+    );
     let resolving = async {
         match recursive {
-            true => names.follow(path).await.map(|resolved| resolved.path.to_string()),
+            true => names
+                .follow(path)
+                .await
+                .map(|resolved| resolved.path.to_string()),
             false => names.step(path).await.map(|(next, _)| next.to_string()),
         }
     };
-    Ok(Json(PathReply { path: tokio::time::timeout(limit, resolving).await.map_err(|_| timed_out)?? }))
+    Ok(Json(PathReply {
+        path: tokio::time::timeout(limit, resolving)
+            .await
+            .map_err(|_| timed_out)??,
+    }))
 }
 
 async fn inspect(params: Params, mut form: Form) -> Result<Json<Inspection>, HttpError> {
     let record = form.file("record").await?;
-    Ok(Json(Inspection::of(&record, params.text("verify"), params.flag("dump")?.unwrap_or(true))?))
+    Ok(Json(Inspection::of(
+        &record,
+        params.text("verify"),
+        params.flag("dump")?.unwrap_or(true),
+    )?))
 }
 
 async fn get(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
-    let record = params.names(&node)?.fresh().get(key_name(params.arg("name")?)?).await?;
-    let mut response = reply::stream(StreamType::Bytes, params.trailers, reply::once(record.bytes().clone())).await?;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORD_TYPE));
+    let record = params
+        .names(&node)?
+        .fresh()
+        .get(key_name(params.arg("name")?)?)
+        .await?;
+    let mut response = reply::stream(
+        StreamType::Bytes,
+        params.trailers,
+        reply::once(record.bytes().clone()),
+    )
+    .await?;
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORD_TYPE));
     Ok(response)
 }
 
-async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Result<Json<PublishReply>, HttpError> {
+async fn put(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Json<PublishReply>, HttpError> {
     let (text, name) = (IdText::of(&params)?, key_name(params.arg("name")?)?);
     let record = form.file("record").await?;
     let published = params.names(&node)?.keep(name, &record).await?;
@@ -244,10 +371,20 @@ mod tests {
     #[test]
     fn a_link_is_a_subdomain_only_where_browsers_resolve_one() {
         let id = PeerId::random();
-        let link = |gateway| link(gateway, id).map(|link| link.replace(&Name::Key(id).to_string(), "KEY"));
-        assert_eq!(link("http://127.0.0.1:8080\n").unwrap(), "http://KEY.ipns.localhost:8080/");
-        assert_eq!(link("https://127.0.0.1:8443").unwrap(), "https://127.0.0.1:8443/ipns/KEY/");
-        assert_eq!(link("http://192.168.1.7:8080/").unwrap(), "http://192.168.1.7:8080/ipns/KEY/");
+        let link =
+            |gateway| link(gateway, id).map(|link| link.replace(&Name::Key(id).to_string(), "KEY"));
+        assert_eq!(
+            link("http://127.0.0.1:8080\n").unwrap(),
+            "http://KEY.ipns.localhost:8080/"
+        );
+        assert_eq!(
+            link("https://127.0.0.1:8443").unwrap(),
+            "https://127.0.0.1:8443/ipns/KEY/"
+        );
+        assert_eq!(
+            link("http://192.168.1.7:8080/").unwrap(),
+            "http://192.168.1.7:8080/ipns/KEY/"
+        );
         assert_eq!(link(""), None);
     }
 }

@@ -18,26 +18,44 @@ impl PartHeaders {
     /// Parses the headers of a part. Malformed values count as absent.
     pub fn read(headers: &HeaderMap) -> Self {
         // Parsed here because names need not be UTF-8.
-        let value = headers.get(header::CONTENT_DISPOSITION).map(|value| value.as_bytes()).unwrap_or_default();
+        let value = headers
+            .get(header::CONTENT_DISPOSITION)
+            .map(|value| value.as_bytes())
+            .unwrap_or_default();
         let extended = attribute(value, "filename*").and_then(|value| extended(&value));
-        let name = extended.or_else(|| attribute(value, "filename").map(|name| unescape_strict(&name)));
+        let name =
+            extended.or_else(|| attribute(value, "filename").map(|name| unescape_strict(&name)));
         let path = clean(&name.unwrap_or_default());
         let form = attribute(value, "name").unwrap_or_default();
-        let query =
-            form.iter().position(|b| *b == b'?').map(|at| String::from_utf8_lossy(&form[at + 1..]).into_owned());
-        PartHeaders { path, attributes: query.map(|query| attributes(&query)).unwrap_or_default() }
+        let query = form
+            .iter()
+            .position(|b| *b == b'?')
+            .map(|at| String::from_utf8_lossy(&form[at + 1..]).into_owned());
+        PartHeaders {
+            path,
+            attributes: query.map(|query| attributes(&query)).unwrap_or_default(),
+        }
     }
 }
 
 /// Percent-decodes; as in Kubo, a text with an invalid escape stays unchanged.
 fn unescape_strict(text: &[u8]) -> Vec<u8> {
-    if is_escaped(text) { unescape(text) } else { text.to_vec() }
+    if is_escaped(text) {
+        unescape(text)
+    } else {
+        text.to_vec()
+    }
 }
 
 /// Whether two hex digits follow each `%`.
 fn is_escaped(text: &[u8]) -> bool {
-    let escapes = |at: usize| text.get(at + 1..at + 3).is_some_and(|d| d.iter().all(u8::is_ascii_hexdigit));
-    text.iter().enumerate().all(|(at, byte)| *byte != b'%' || escapes(at))
+    let escapes = |at: usize| {
+        text.get(at + 1..at + 3)
+            .is_some_and(|d| d.iter().all(u8::is_ascii_hexdigit))
+    };
+    text.iter()
+        .enumerate()
+        .all(|(at, byte)| *byte != b'%' || escapes(at))
 }
 
 /// Decodes an extended parameter (RFC 8187): character set, language and percent-encoded bytes. Only UTF-8 and ASCII
@@ -47,7 +65,12 @@ fn extended(value: &[u8]) -> Option<Vec<u8>> {
     let (charset, _language, text) = (parts.next()?, parts.next()?, parts.next()?);
     let known = charset.eq_ignore_ascii_case(b"utf-8") || charset.eq_ignore_ascii_case(b"us-ascii");
     // A plus stays a plus here.
-    let decoded = || text.split(|byte| *byte == b'+').map(unescape).collect::<Vec<_>>().join(&b'+');
+    let decoded = || {
+        text.split(|byte| *byte == b'+')
+            .map(unescape)
+            .collect::<Vec<_>>()
+            .join(&b'+')
+    };
     (known && is_escaped(text)).then(decoded)
 }
 
@@ -100,10 +123,21 @@ fn attribute(header: &[u8], wanted: &str) -> Option<Vec<u8>> {
 }
 
 fn attributes(query: &str) -> Attributes {
-    let value = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-    let mode = value("mode").and_then(|digits| u32::from_str_radix(digits, 8).ok()).map(unix_mode);
-    let nanos = value("mtime-nsecs").and_then(|n| n.parse().ok()).filter(|n| *n < 1_000_000_000).unwrap_or(0);
-    let mtime = value("mtime").and_then(|n| n.parse().ok()).map(|seconds| (seconds, nanos));
+    let value = |name: &str| {
+        query
+            .split('&')
+            .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    };
+    let mode = value("mode")
+        .and_then(|digits| u32::from_str_radix(digits, 8).ok())
+        .map(unix_mode);
+    let nanos = value("mtime-nsecs")
+        .and_then(|n| n.parse().ok())
+        .filter(|n| *n < 1_000_000_000)
+        .unwrap_or(0);
+    let mtime = value("mtime")
+        .and_then(|n| n.parse().ok())
+        .map(|seconds| (seconds, nanos));
     Attributes { mode, mtime }
 }
 
@@ -123,25 +157,55 @@ mod tests {
 
     fn read(value: &[u8]) -> PartHeaders {
         let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_DISPOSITION, axum::http::HeaderValue::from_bytes(value).unwrap());
+        headers.insert(
+            header::CONTENT_DISPOSITION,
+            axum::http::HeaderValue::from_bytes(value).unwrap(),
+        );
         PartHeaders::read(&headers)
     }
 
     #[test]
     fn paths_are_unescaped_and_normalized() {
         for (value, path) in [
-            (&b"form-data; name=\"file\"; filename=\"a%2Fb+c%FF\""[..], &b"a/b c\xff"[..]),
-            (b"form-data; name=\"file\"; filename=\"raw \xff\xfe\"", b"raw \xff\xfe"),
+            (
+                &b"form-data; name=\"file\"; filename=\"a%2Fb+c%FF\""[..],
+                &b"a/b c\xff"[..],
+            ),
+            (
+                b"form-data; name=\"file\"; filename=\"raw \xff\xfe\"",
+                b"raw \xff\xfe",
+            ),
             (b"form-data; filename=\"50%\"; name=\"file\"", b"50%"),
             (b"form-data; name=file; filename=plain", b"plain"),
-            (b"form-data; name=\"a;b=\\\"c\"; filename=\"q\\\"uote\"", b"q\"uote"),
-            (b"form-data; name=\"file\"; filename=\"/x/./y/../../../z/\"", b"z"),
+            (
+                b"form-data; name=\"a;b=\\\"c\"; filename=\"q\\\"uote\"",
+                b"q\"uote",
+            ),
+            (
+                b"form-data; name=\"file\"; filename=\"/x/./y/../../../z/\"",
+                b"z",
+            ),
             (b"form-data; name=\"file\"; filename=\"\"", b""),
-            (b"form-data; name=\"file\"; filename=\"x\"; filename*=UTF-8''d%2F%c3%a4+%25b", "d/ä+%b".as_bytes()),
-            (b"form-data; filename*=utf-8'en'a%20b; filename=\"x\"; name=\"file\"", b"a b"),
-            (b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=utf-16''x", b"a b"),
-            (b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=UTF-8''50%", b"a b"),
-            (b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=x", b"a b"),
+            (
+                b"form-data; name=\"file\"; filename=\"x\"; filename*=UTF-8''d%2F%c3%a4+%25b",
+                "d/ä+%b".as_bytes(),
+            ),
+            (
+                b"form-data; filename*=utf-8'en'a%20b; filename=\"x\"; name=\"file\"",
+                b"a b",
+            ),
+            (
+                b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=utf-16''x",
+                b"a b",
+            ),
+            (
+                b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=UTF-8''50%",
+                b"a b",
+            ),
+            (
+                b"form-data; name=\"file\"; filename=\"a%20b\"; filename*=x",
+                b"a b",
+            ),
             (b"form-data; name=\"file\"", b""),
             (b"form-data", b""),
             (b"form-data; name=\"file", b""),
@@ -152,14 +216,27 @@ mod tests {
 
     #[test]
     fn mode_and_mtime_are_parsed_from_the_name() {
-        let read = |name: &str| read(format!("form-data; name=\"{name}\"; filename=\"x\"").as_bytes()).attributes;
+        let read = |name: &str| {
+            read(format!("form-data; name=\"{name}\"; filename=\"x\"").as_bytes()).attributes
+        };
         assert_eq!(read("file"), Attributes::default());
         assert_eq!(
             read("file?mode=0644&mtime=-7&mtime-nsecs=5"),
-            Attributes { mode: Some(0o644), mtime: Some((-7, 5)) }
+            Attributes {
+                mode: Some(0o644),
+                mtime: Some((-7, 5))
+            }
         );
-        assert_eq!(read("file?mode=040000755").mode, Some(0o4755), "Go's set-uid bit");
-        assert_eq!(read("file?mode=020000000755").mode, Some(0o755), "Go's bit for folders");
+        assert_eq!(
+            read("file?mode=040000755").mode,
+            Some(0o4755),
+            "Go's set-uid bit"
+        );
+        assert_eq!(
+            read("file?mode=020000000755").mode,
+            Some(0o755),
+            "Go's bit for folders"
+        );
         assert_eq!(read("file?mode=9&mtime=soon"), Attributes::default());
         for unix in [0o7777, 0o1000, 0o2000, 0o4000, 0o644] {
             assert_eq!(unix_mode(go_mode(unix)), unix);

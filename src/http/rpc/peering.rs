@@ -36,19 +36,33 @@ pub struct PeeringReply {
     pub peers: Vec<RoutingPeer>,
 }
 
-async fn lines(peers: Vec<crate::base::PeerId>, trailers: bool) -> Result<Response<Body>, HttpError> {
-    let line = |peer: crate::base::PeerId| PeeringLine { id: peer.to_string(), status: "success".into() };
-    let lines = peers.into_iter().map(move |peer| Ok(reply::line(&line(peer))));
+async fn lines(
+    peers: Vec<crate::base::PeerId>,
+    trailers: bool,
+) -> Result<Response<Body>, HttpError> {
+    let line = |peer: crate::base::PeerId| PeeringLine {
+        id: peer.to_string(),
+        status: "success".into(),
+    };
+    let lines = peers
+        .into_iter()
+        .map(move |peer| Ok(reply::line(&line(peer))));
     reply::stream(StreamType::Lines, trailers, stream::iter(lines)).await
 }
 
 /// Stays connected to the peers at these addresses, until the daemon stops.
-pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn add(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("address")?;
     let addresses = params.parse_args(address::with_peer).await?;
     heavy::step(addresses.iter().map(|address| address.len()).sum()).await;
-    let peers = addresses.iter().map(|address| discovery.add_peering(address)).collect::<Result<Vec<_>, _>>()?;
+    let peers = addresses
+        .iter()
+        .map(|address| discovery.add_peering(address))
+        .collect::<Result<Vec<_>, _>>()?;
     lines(peers, params.trailers).await
 }
 
@@ -59,11 +73,16 @@ pub async fn list(State(node): State<Node>) -> Result<Json<PeeringReply>, HttpEr
         id: peer.to_string(),
         addrs: addrs.iter().map(ToString::to_string).collect(),
     });
-    Ok(Json(PeeringReply { peers: peers.collect() }))
+    Ok(Json(PeeringReply {
+        peers: peers.collect(),
+    }))
 }
 
 /// Lets connections to these peers end.
-pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn remove(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("ID")?;
     let peers = params.parse_args(super::swarm::peer_in).await?;

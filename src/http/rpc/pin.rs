@@ -17,7 +17,9 @@ use crate::{
     dag::{DagPath, cids::CidText},
     http::{
         HttpError,
-        model::{BadNode, PinEvent, PinLine, PinList, PinType as TypeReply, PinVerifyLine, PinsReply},
+        model::{
+            BadNode, PinEvent, PinLine, PinList, PinType as TypeReply, PinVerifyLine, PinsReply,
+        },
         params::Params,
         reply,
     },
@@ -52,13 +54,20 @@ fn name(params: &Params) -> Result<Option<String>, HttpError> {
 }
 
 /// Adds pins concurrently and fetches missing blocks; when one pin fails, the others stay.
-pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn add(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let mut content = content(&node, &params)?;
     if params.flag("outside")?.unwrap_or(false) {
         content = content.with_outside();
     }
-    let kind = if params.flag("recursive")?.unwrap_or(true) { PinKind::Recursive } else { PinKind::Direct };
+    let kind = if params.flag("recursive")?.unwrap_or(true) {
+        PinKind::Recursive
+    } else {
+        PinKind::Direct
+    };
     let (name, with_progress) = (name(&params)?, params.flag("progress")?.unwrap_or(false));
     let text = params.cid_text()?;
     let paths = paths(&params).await?;
@@ -73,8 +82,15 @@ pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Respons
                 Ok::<_, HttpError>(text.of(&cid))
             }
         };
-        let pins = stream::iter(paths).map(pin).buffered(CONCURRENT_PINS).try_collect().await?;
-        Ok::<_, HttpError>(PinEvent { pins, ..PinEvent::default() })
+        let pins = stream::iter(paths)
+            .map(pin)
+            .buffered(CONCURRENT_PINS)
+            .try_collect()
+            .await?;
+        Ok::<_, HttpError>(PinEvent {
+            pins,
+            ..PinEvent::default()
+        })
     };
     if with_progress {
         reply::lines(params.trailers, progress_events(pinning, progress)).await
@@ -88,32 +104,46 @@ fn progress_events(
     pinning: impl Future<Output = Result<PinEvent, HttpError>> + Send + 'static,
     progress: PinProgress,
 ) -> impl Stream<Item = Result<PinEvent, HttpError>> + Send {
-    let count = move || PinEvent { pins: Vec::new(), progress: progress.blocks(), bytes: progress.bytes() };
+    let count = move || PinEvent {
+        pins: Vec::new(),
+        progress: progress.blocks(),
+        bytes: progress.bytes(),
+    };
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.reset();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    stream::unfold(Some((Box::pin(pinning), ticks, count)), |state| async move {
-        let (mut pinning, mut ticks, count) = state?;
-        tokio::select! {
-            biased;
-            done = &mut pinning => {
-                let last = [Ok(count()), done];
-                Some((stream::iter(last.to_vec()), None))
+    stream::unfold(
+        Some((Box::pin(pinning), ticks, count)),
+        |state| async move {
+            let (mut pinning, mut ticks, count) = state?;
+            tokio::select! {
+                biased;
+                done = &mut pinning => {
+                    let last = [Ok(count()), done];
+                    Some((stream::iter(last.to_vec()), None))
+                }
+                _ = ticks.tick() => {
+                    let so_far = vec![Ok(count())];
+                    Some((stream::iter(so_far), Some((pinning, ticks, count))))
+                }
             }
-            _ = ticks.tick() => {
-                let so_far = vec![Ok(count())];
-                Some((stream::iter(so_far), Some((pinning, ticks, count))))
-            }
-        }
-    })
+        },
+    )
     .flatten()
 }
 
 /// Removes pins: all of them, or none when one does not exist.
-pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json<PinsReply>, HttpError> {
+pub async fn remove(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<PinsReply>, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?.offline();
-    let kind = if params.flag("recursive")?.unwrap_or(true) { None } else { Some(PinKind::Direct) };
+    let kind = if params.flag("recursive")?.unwrap_or(true) {
+        None
+    } else {
+        Some(PinKind::Direct)
+    };
     let text = params.cid_text()?;
     let roots = roots(&content, paths(&params).await?).await?;
     let explain = params.flag("explain")?.unwrap_or(false);
@@ -124,43 +154,77 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         done => done?,
     }
     heavy::step(size_of_val(roots.as_slice())).await;
-    Ok(Json(PinsReply { pins: roots.iter().map(|cid| text.of(cid)).collect() }))
+    Ok(Json(PinsReply {
+        pins: roots.iter().map(|cid| text.of(cid)).collect(),
+    }))
 }
 
 /// Moves a recursive pin to another root.
-pub async fn update(State(node): State<Node>, params: Params) -> Result<Json<PinsReply>, HttpError> {
+pub async fn update(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<PinsReply>, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
     let mut args = params.args();
     let mut next = |what: &str| {
-        let path = args.next().ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))?;
+        let path = args
+            .next()
+            .ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))?;
         Ok::<_, HttpError>(DagPath::parse(path)?)
     };
     let (from, to) = (next("from-path")?, next("to-path")?);
     let (from, to) = (content.resolve(&from).await?, content.resolve(&to).await?);
-    content.update_pin(&from, &to, params.flag("unpin")?.unwrap_or(true)).await?;
-    Ok(Json(PinsReply { pins: vec![text.of(&from), text.of(&to)] }))
+    content
+        .update_pin(&from, &to, params.flag("unpin")?.unwrap_or(true))
+        .await?;
+    Ok(Json(PinsReply {
+        pins: vec![text.of(&from), text.of(&to)],
+    }))
 }
 
 /// Checks that the DAGs of all recursive pins, or of the given paths, are complete. Lists incomplete ones, and with
 /// `verbose` complete ones too.
-pub async fn verify(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn verify(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
-    let (verbose, quiet) = (params.flag("verbose")?.unwrap_or(false), params.flag("quiet")?.unwrap_or(false));
+    let (verbose, quiet) = (
+        params.flag("verbose")?.unwrap_or(false),
+        params.flag("quiet")?.unwrap_or(false),
+    );
     if verbose && quiet {
-        return Err(HttpError::invalid("the --verbose and --quiet options can not be used at the same time"));
+        return Err(HttpError::invalid(
+            "the --verbose and --quiet options can not be used at the same time",
+        ));
     }
     let text = params.cid_text()?;
     let roots = roots(&content, params.parse_args(DagPath::parse).await?).await?;
-    let checks = if roots.is_empty() { content.check_pins().boxed() } else { content.check_dags(roots).boxed() };
-    let lines = checks.map_err(HttpError::from).try_filter_map(move |check| {
-        let bad = check.bad.into_iter().filter(|_| !quiet);
-        let bad_nodes = bad.map(|(cid, err)| BadNode { cid: text.of(&cid), err }).collect();
-        let line = PinVerifyLine { cid: text.of(&check.cid), ok: check.ok, bad_nodes };
-        std::future::ready(Ok((verbose || !line.ok).then_some(line)))
-    });
+    let checks = if roots.is_empty() {
+        content.check_pins().boxed()
+    } else {
+        content.check_dags(roots).boxed()
+    };
+    let lines = checks
+        .map_err(HttpError::from)
+        .try_filter_map(move |check| {
+            let bad = check.bad.into_iter().filter(|_| !quiet);
+            let bad_nodes = bad
+                .map(|(cid, err)| BadNode {
+                    cid: text.of(&cid),
+                    err,
+                })
+                .collect();
+            let line = PinVerifyLine {
+                cid: text.of(&check.cid),
+                ok: check.ok,
+                bad_nodes,
+            };
+            std::future::ready(Ok((verbose || !line.ok).then_some(line)))
+        });
     // Complete pins produce no output, so the stream may be silent for long.
     let lines = reply::with_keep_alive(Box::pin(reply::json_lines(lines)));
     reply::stream(reply::StreamType::Lines, params.trailers, Box::pin(lines)).await
@@ -175,7 +239,9 @@ fn filter(params: &Params) -> Result<PinFilter, HttpError> {
         "indirect" => PinFilter::Only(PinType::Indirect),
         other => {
             let all = "{direct, indirect, recursive, all}";
-            return Err(HttpError::invalid(format!("invalid type '{other}', must be one of {all}")));
+            return Err(HttpError::invalid(format!(
+                "invalid type '{other}', must be one of {all}"
+            )));
         }
     })
 }
@@ -191,9 +257,17 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
         let roots = roots(&content, paths(&params).await?).await?;
         let how = content.pinned_as(&roots, filter).await?;
         let asked = how.into_iter().zip(params.args());
-        let missing = |path: &str| HttpError::new(Kind::NotFound, format!("path '{path}' is not pinned"));
-        let found: Vec<_> = asked.map(|(pin, path)| pin.ok_or_else(|| missing(path))).collect::<Result<_, _>>()?;
-        stream::iter(found.into_iter().map(move |pin| Ok(line(pin, text, names, true)))).boxed()
+        let missing =
+            |path: &str| HttpError::new(Kind::NotFound, format!("path '{path}' is not pinned"));
+        let found: Vec<_> = asked
+            .map(|(pin, path)| pin.ok_or_else(|| missing(path)))
+            .collect::<Result<_, _>>()?;
+        stream::iter(
+            found
+                .into_iter()
+                .map(move |pin| Ok(line(pin, text, names, true))),
+        )
+        .boxed()
     } else {
         // Indirect pins have no name to match.
         let filter = match (&wanted, filter) {
@@ -202,10 +276,15 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
         };
         let pins = content.pins(filter).map_err(HttpError::from);
         let pins = pins.try_filter(move |pin| {
-            let matches_name = |part: &String| pin.name.as_ref().is_some_and(|name| name.contains(part.as_str()));
+            let matches_name = |part: &String| {
+                pin.name
+                    .as_ref()
+                    .is_some_and(|name| name.contains(part.as_str()))
+            };
             std::future::ready(wanted.as_ref().is_none_or(matches_name))
         });
-        pins.map_ok(move |pin| line(pin, text, names, false)).boxed()
+        pins.map_ok(move |pin| line(pin, text, names, false))
+            .boxed()
     };
     if params.flag("stream")?.unwrap_or(false) {
         return reply::lines(params.trailers, found).await;
@@ -216,7 +295,10 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
         heavy::step(0).await;
         keys.insert(cid, TypeReply { kind, name });
         if keys.len() > LIST_LIMIT {
-            return Err(HttpError::new(Kind::Busy, "over a million pins; ask again with stream=true"));
+            return Err(HttpError::new(
+                Kind::Busy,
+                "over a million pins; ask again with stream=true",
+            ));
         }
     }
     Ok(Json(PinList { keys }).into_response())
@@ -227,5 +309,9 @@ fn line(pin: PinEntry, text: CidText, names: bool, through: bool) -> PinLine {
         Some(via) if through => format!("indirect through {}", text.of(&via)),
         _ => pin.kind.as_str().to_owned(),
     };
-    PinLine { cid: text.of(&pin.cid), kind, name: pin.name.filter(|_| names).unwrap_or_default() }
+    PinLine {
+        cid: text.of(&pin.cid),
+        kind,
+        name: pin.name.filter(|_| names).unwrap_or_default(),
+    }
 }

@@ -36,11 +36,19 @@ pub struct PingLine {
 }
 
 /// Connects to a peer (an ID or a multiaddress) if need be, and pings it `count` times.
-pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn ping(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let text = &crate::http::rest::member_names::id_of(&node, params.arg("peer ID")?).await?;
-    let count: u32 = params.number("count")?.or(params.number("n")?).unwrap_or(10);
+    let count: u32 = params
+        .number("count")?
+        .or(params.number("n")?)
+        .unwrap_or(10);
     if count == 0 {
-        return Err(HttpError::invalid("ping count must be greater than 0, was 0"));
+        return Err(HttpError::invalid(
+            "ping count must be greater than 0, was 0",
+        ));
     }
     let online = node.online()?;
     let net = online.net.clone();
@@ -51,7 +59,11 @@ pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Respon
         }
         None => swarm::connect_to(online, address::peer(text)?).await?,
     };
-    let remark = |text| PingLine { success: true, time: 0, text };
+    let remark = |text| PingLine {
+        success: true,
+        time: 0,
+        text,
+    };
     let lines = stream::unfold((0, Vec::new()), move |(number, mut times)| {
         let net = net.clone();
         async move {
@@ -64,16 +76,27 @@ pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Respon
                     Ok(match round_trip(&net, peer).await {
                         Ok(time) => {
                             times.push(time);
-                            PingLine { success: true, time: time.as_nanos() as u64, text: String::new() }
+                            PingLine {
+                                success: true,
+                                time: time.as_nanos() as u64,
+                                text: String::new(),
+                            }
                         }
-                        Err(reason) => PingLine { success: false, time: 0, text: format!("Ping error: {reason}") },
+                        Err(reason) => PingLine {
+                            success: false,
+                            time: 0,
+                            text: format!("Ping error: {reason}"),
+                        },
                     })
                 }
                 _ if number > count + 1 => return None,
                 _ if times.is_empty() => Err(HttpError::new(Kind::Timeout, "ping failed")),
                 _ => {
                     let average = times.iter().sum::<Duration>() / times.len() as u32;
-                    Ok(remark(format!("Average latency: {:.2}ms", average.as_secs_f64() * 1000.0)))
+                    Ok(remark(format!(
+                        "Average latency: {:.2}ms",
+                        average.as_secs_f64() * 1000.0
+                    )))
                 }
             };
             Some((line, (number + 1, times)))
@@ -96,7 +119,11 @@ async fn round_trip(net: &Net, peer: PeerId) -> Result<Duration, String> {
 
 async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
     // Without a class, so that it does not wait for a limit of bandwidth.
-    let (_, mut stream) = net.streams().open_on(peer, &[PROTOCOL], None).await.map_err(|e| e.to_string())?;
+    let (_, mut stream) = net
+        .streams()
+        .open_on(peer, &[PROTOCOL], None)
+        .await
+        .map_err(|e| e.to_string())?;
     let (sent, mut received) = (random::bytes::<32>(), [0; 32]);
     let started = time::now();
     let exchange = async {
@@ -107,5 +134,9 @@ async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
     exchange.await.map_err(|e| e.to_string())?;
     let time = started.elapsed();
     let _ = stream.close().await;
-    if received == sent { Ok(time) } else { Err("the peer sent other bytes back".into()) }
+    if received == sent {
+        Ok(time)
+    } else {
+        Err("the peer sent other bytes back".into())
+    }
 }

@@ -29,50 +29,100 @@ use crate::{
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/repo/stat", Scope::Read, "Show the size of the repo", stat)
-            .flag("size-only", "Only its size and limit"),
-        Route::post("/api/v0/stats/repo", Scope::Read, "The same as `repo/stat`", stat)
-            .flag("size-only", "Only its size and limit"),
+        Route::post(
+            "/api/v0/repo/stat",
+            Scope::Read,
+            "Show the size of the repo",
+            stat,
+        )
+        .flag("size-only", "Only its size and limit"),
+        Route::post(
+            "/api/v0/stats/repo",
+            Scope::Read,
+            "The same as `repo/stat`",
+            stat,
+        )
+        .flag("size-only", "Only its size and limit"),
         Route::post("/api/v0/repo/gc", Scope::Admin, "Collect garbage", gc)
             .flag("silent", "Do not list the removed blocks")
             .flag("stream-errors", "Send errors as lines")
             .lines::<GcLine>(),
-        Route::post("/api/v0/repo/verify", Scope::Admin, "Check the repo for damage", verify)
-            .flag("drop", "Remove damaged blocks")
-            .flag("heal", "Fetch damaged blocks again")
-            .duration("heal-timeout", "Time limit for each such block")
-            .lines::<VerifyLine>(),
-        Route::post("/api/v0/repo/version", Scope::Read, "Show the version of the repo's layout", version),
-        Route::post("/api/v0/repo/ls", Scope::Read, "The same as `refs/local`", refs::local).lines::<RefLine>(),
+        Route::post(
+            "/api/v0/repo/verify",
+            Scope::Admin,
+            "Check the repo for damage",
+            verify,
+        )
+        .flag("drop", "Remove damaged blocks")
+        .flag("heal", "Fetch damaged blocks again")
+        .duration("heal-timeout", "Time limit for each such block")
+        .lines::<VerifyLine>(),
+        Route::post(
+            "/api/v0/repo/version",
+            Scope::Read,
+            "Show the version of the repo's layout",
+            version,
+        ),
+        Route::post(
+            "/api/v0/repo/ls",
+            Scope::Read,
+            "The same as `refs/local`",
+            refs::local,
+        )
+        .lines::<RefLine>(),
     ]
 }
 
 async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>, HttpError> {
     let repo = content(&node, &params)?.repo().clone();
     let (measured, blocks) = (repo.clone(), repo.blocks().stat());
-    let repo_size =
-        crate::base::spawn_blocking(move || measured.disk_bytes()).await.map_err(ContentError::joined)??;
-    let sizes = RepoStat { repo_size, storage_max: repo.blocks().limit().unwrap_or(u64::MAX), ..RepoStat::default() };
+    let repo_size = crate::base::spawn_blocking(move || measured.disk_bytes())
+        .await
+        .map_err(ContentError::joined)??;
+    let sizes = RepoStat {
+        repo_size,
+        storage_max: repo.blocks().limit().unwrap_or(u64::MAX),
+        ..RepoStat::default()
+    };
     if params.flag("size-only")?.unwrap_or(false) {
         return Ok(Json(sizes));
     }
-    let (repo_path, version) = (repo.dir().display().to_string(), format!("fs-repo@{LAYOUT}"));
-    Ok(Json(RepoStat { num_objects: blocks.blocks, repo_path, version, ..sizes }))
+    let (repo_path, version) = (
+        repo.dir().display().to_string(),
+        format!("fs-repo@{LAYOUT}"),
+    );
+    Ok(Json(RepoStat {
+        num_objects: blocks.blocks,
+        repo_path,
+        version,
+        ..sizes
+    }))
 }
 
 /// Collects garbage and lists the removed blocks.
 async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let (silent, stream_errors) =
-        (params.flag("silent")?.unwrap_or(false), params.flag("stream-errors")?.unwrap_or(false));
+    let (silent, stream_errors) = (
+        params.flag("silent")?.unwrap_or(false),
+        params.flag("stream-errors")?.unwrap_or(false),
+    );
     let text = params.cid_text()?;
     let removed = content(&node, &params)?.collect();
     let lines = removed.flat_map(move |found| {
         let lines = match found {
             Ok(_) if silent => Vec::new(),
-            Ok(cid) => vec![Ok(GcLine { key: Some(CidLink { cid: text.of(&cid) }), error: String::new() })],
+            Ok(cid) => vec![Ok(GcLine {
+                key: Some(CidLink { cid: text.of(&cid) }),
+                error: String::new(),
+            })],
             Err(error) if stream_errors => {
                 let failed = HttpError::new(error.kind(), "encountered errors during gc run");
-                vec![Ok(GcLine { key: None, error: error.to_string() }), Err(failed)]
+                vec![
+                    Ok(GcLine {
+                        key: None,
+                        error: error.to_string(),
+                    }),
+                    Err(failed),
+                ]
             }
             Err(error) => vec![Err(error.into())],
         };
@@ -97,7 +147,10 @@ struct VerifyCounts {
 
 /// Verifies all files of the repo, and repairs damaged blocks on request.
 async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let (drop, heal) = (params.flag("drop")?.unwrap_or(false), params.flag("heal")?.unwrap_or(false));
+    let (drop, heal) = (
+        params.flag("drop")?.unwrap_or(false),
+        params.flag("heal")?.unwrap_or(false),
+    );
     let limit = match params.text("heal-timeout").filter(|text| !text.is_empty()) {
         None => HEAL_LIMIT,
         Some(text) => duration::parse(text)?,
@@ -105,25 +158,37 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
     let repair = match (heal, drop) {
         (true, _) => {
             node.online()?;
-            Repair::Heal(if limit.is_zero() { Duration::MAX } else { limit })
+            Repair::Heal(if limit.is_zero() {
+                Duration::MAX
+            } else {
+                limit
+            })
         }
         (false, true) => Repair::Drop,
         (false, false) => Repair::Nothing,
     };
     let text = params.cid_text()?;
     let (dir, id) = (node.repo().dir().to_owned(), node.repo().storage_id());
-    let cluster =
-        crate::base::spawn_blocking(move || Cluster::check_files(&dir, id)).await.map_err(ContentError::joined)?;
-    let cluster = cluster.into_iter().map(|(file, reason)| Ok(VerifyEvent::Fault(Box::new(Fault::of(file, reason)))));
+    let cluster = crate::base::spawn_blocking(move || Cluster::check_files(&dir, id))
+        .await
+        .map_err(ContentError::joined)?;
+    let cluster = cluster
+        .into_iter()
+        .map(|(file, reason)| Ok(VerifyEvent::Fault(Box::new(Fault::of(file, reason)))));
     let found = stream::iter(cluster).chain(content(&node, &params)?.verify_with(repair, drop));
     // `None` marks the end, for the summary.
-    let all = found.map(|found| found.map(Some)).chain(stream::iter([Ok(None)]));
+    let all = found
+        .map(|found| found.map(Some))
+        .chain(stream::iter([Ok(None)]));
     let lines = all.scan(VerifyCounts::default(), move |counts, found| {
         let lines = match found {
             Err(error) => vec![Err(error.into())],
             Ok(Some(VerifyEvent::Blocks(blocks))) => {
                 counts.blocks = blocks;
-                vec![Ok(VerifyLine { progress: blocks, ..VerifyLine::default() })]
+                vec![Ok(VerifyLine {
+                    progress: blocks,
+                    ..VerifyLine::default()
+                })]
             }
             Ok(Some(VerifyEvent::Fault(fault))) => {
                 counts.damaged += 1;
@@ -142,7 +207,13 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
 }
 
 fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
-    let Fault { file, offset, cid, reason, mended } = fault;
+    let Fault {
+        file,
+        offset,
+        cid,
+        reason,
+        mended,
+    } = fault;
     let cid = cid.map(|cid| text.of(&cid));
     let place = offset.map_or(file.clone(), |offset| format!("{file}, byte {offset}"));
     let msg = match &cid {
@@ -150,17 +221,31 @@ fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
         None if mended => format!("{place} was corrupt ({reason}), rebuilt"),
         None => format!("{place} was corrupt ({reason})"),
     };
-    VerifyLine { msg, progress: 0, fault: Some(FaultReply { file, offset, cid, reason, mended }) }
+    VerifyLine {
+        msg,
+        progress: 0,
+        fault: Some(FaultReply {
+            file,
+            offset,
+            cid,
+            reason,
+            mended,
+        }),
+    }
 }
 
 /// The last line. It is an error when damage remains, preceded by a normal line for clients without trailers, which
 /// would only see the connection break.
 fn summary(counts: &VerifyCounts, trailers: bool) -> Vec<Result<VerifyLine, HttpError>> {
     let mut msg = match (counts.damaged, counts.mended) {
-        (0, _) if counts.archived > 0 => "verify complete, the blocks on the disk are valid".to_owned(),
+        (0, _) if counts.archived > 0 => {
+            "verify complete, the blocks on the disk are valid".to_owned()
+        }
         (0, _) => "verify complete, all blocks validated.".to_owned(),
         (damaged, 0) => format!("verify complete, {damaged} blocks or files corrupt"),
-        (damaged, mended) => format!("verify complete, {damaged} blocks or files corrupt, {mended} of them mended"),
+        (damaged, mended) => {
+            format!("verify complete, {damaged} blocks or files corrupt, {mended} of them mended")
+        }
     };
     if counts.archived > 0 {
         msg += &format!(
@@ -169,13 +254,21 @@ fn summary(counts: &VerifyCounts, trailers: bool) -> Vec<Result<VerifyLine, Http
         );
     }
 
-    let failed = (counts.damaged > counts.mended).then(|| Err(HttpError::new(Kind::Corrupt, msg.clone())));
-    let line = (failed.is_none() || !trailers).then(|| Ok(VerifyLine { msg, ..VerifyLine::default() }));
+    let failed =
+        (counts.damaged > counts.mended).then(|| Err(HttpError::new(Kind::Corrupt, msg.clone())));
+    let line = (failed.is_none() || !trailers).then(|| {
+        Ok(VerifyLine {
+            msg,
+            ..VerifyLine::default()
+        })
+    });
     line.into_iter().chain(failed).collect()
 }
 
 async fn version() -> Json<RepoVersion> {
-    Json(RepoVersion { version: LAYOUT.into() })
+    Json(RepoVersion {
+        version: LAYOUT.into(),
+    })
 }
 
 #[cfg(test)]
@@ -185,12 +278,26 @@ mod tests {
     #[test]
     fn the_summary_is_a_line_for_clients_without_trailers() {
         let shapes = |damaged, mended, trailers| -> Vec<bool> {
-            summary(&VerifyCounts { damaged, mended, blocks: 9, archived: 0 }, trailers)
-                .iter()
-                .map(Result::is_ok)
-                .collect()
+            summary(
+                &VerifyCounts {
+                    damaged,
+                    mended,
+                    blocks: 9,
+                    archived: 0,
+                },
+                trailers,
+            )
+            .iter()
+            .map(Result::is_ok)
+            .collect()
         };
-        assert_eq!((shapes(0, 0, false), shapes(2, 2, true)), (vec![true], vec![true]));
-        assert_eq!((shapes(2, 1, false), shapes(2, 1, true)), (vec![true, false], vec![false]));
+        assert_eq!(
+            (shapes(0, 0, false), shapes(2, 2, true)),
+            (vec![true], vec![true])
+        );
+        assert_eq!(
+            (shapes(2, 1, false), shapes(2, 1, true)),
+            (vec![true, false], vec![false])
+        );
     }
 }

@@ -28,30 +28,62 @@ const VALUE: u8 = 5;
 const MAX_PROVIDERS: usize = 1000;
 
 /// Streams provider records of the DHT and the routers as they are found; `ID` is the one that returned the record.
-pub async fn find_providers(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+pub async fn find_providers(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Response<Body>, HttpError> {
     let cid = params.cid()?;
-    let limit = params.number("num-providers")?.unwrap_or(20usize).clamp(1, MAX_PROVIDERS);
-    let found = node.online()?.exchange.http().find_providers(&cid, limit).await;
+    let limit = params
+        .number("num-providers")?
+        .unwrap_or(20usize)
+        .clamp(1, MAX_PROVIDERS);
+    let found = node
+        .online()?
+        .exchange
+        .http()
+        .find_providers(&cid, limit)
+        .await;
     let timeout = params.timeout()?;
-    let lines = found.take_until(timeout_elapsed(timeout)).map(|record| Ok(reply::line(&event(record))));
+    let lines = found
+        .take_until(timeout_elapsed(timeout))
+        .map(|record| Ok(reply::line(&event(record))));
     reply::stream(StreamType::Lines, params.trailers, Box::pin(lines)).await
 }
 
 /// Finds the addresses of a peer.
-pub async fn find_peer(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn find_peer(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let text = &crate::http::rest::member_names::id_of(&node, params.arg("peerID")?).await?;
     let peer = cids::peer_named(text).ok_or_else(|| HttpError::no_peer_id(text))?;
     if peer == node.peer_id() {
-        return Err(HttpError::invalid("this is the node's own ID; 'id' shows its addresses"));
+        return Err(HttpError::invalid(
+            "this is the node's own ID; 'id' shows its addresses",
+        ));
     }
     let addrs = node.online()?.exchange.http().find_peer(peer).await?;
-    let found = RoutingPeer { id: peer.to_string(), addrs: addrs.iter().map(ToString::to_string).collect() };
-    one(&params, RoutingEvent { responses: vec![found], kind: FINAL_PEER, ..nothing() }).await
+    let found = RoutingPeer {
+        id: peer.to_string(),
+        addrs: addrs.iter().map(ToString::to_string).collect(),
+    };
+    one(
+        &params,
+        RoutingEvent {
+            responses: vec![found],
+            kind: FINAL_PEER,
+            ..nothing()
+        },
+    )
+    .await
 }
 
 /// Announces this node as a provider of blocks that it stores, with `recursive` of all below them too. `Extra` is the
 /// number of servers that have stored the record of each argument.
-pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn provide(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     params.arg("key")?;
     let online = node.online()?;
     let mut cids = Vec::new();
@@ -65,22 +97,54 @@ pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Res
         cids.push(cid);
     }
     if online.net.dht().is_alone() {
-        return Err(HttpError::new(Kind::Offline, "no DHT server is known; connect to a peer first"));
+        return Err(HttpError::new(
+            Kind::Offline,
+            "no DHT server is known; connect to a peer first",
+        ));
     }
     if params.flag("recursive")?.unwrap_or(false) {
-        let options = RefsOptions { unique: true, max_depth: None, names: false };
-        let mut below = node.content().offline().refs(cids.clone(), options).chunks(MAX_QUEUED);
+        let options = RefsOptions {
+            unique: true,
+            max_depth: None,
+            names: false,
+        };
+        let mut below = node
+            .content()
+            .offline()
+            .refs(cids.clone(), options)
+            .chunks(MAX_QUEUED);
         while let Some(found) = below.next().await {
-            let cids = found.into_iter().map(|found| found.map(|link| link.to)).collect::<Result<Vec<_>, _>>()?;
-            let keys = cids.into_iter().filter(crate::net::is_announced).map(|cid| cid.hash().to_bytes());
+            let cids = found
+                .into_iter()
+                .map(|found| found.map(|link| link.to))
+                .collect::<Result<Vec<_>, _>>()?;
+            let keys = cids
+                .into_iter()
+                .filter(crate::net::is_announced)
+                .map(|cid| cid.hash().to_bytes());
             let keys: Vec<_> = keys.collect();
             online.net.dht().announce(&keys, &|_| ()).await?;
         }
     }
-    let stored =
-        online.net.dht().provide_all(&cids.iter().map(|cid| cid.hash().to_bytes()).collect::<Vec<_>>()).await?;
-    let event = |servers: usize| RoutingEvent { extra: servers.to_string(), kind: FINAL_PEER, ..nothing() };
-    let lines: Vec<_> = stored.into_iter().map(|servers| Ok(reply::line(&event(servers)))).collect();
+    let stored = online
+        .net
+        .dht()
+        .provide_all(
+            &cids
+                .iter()
+                .map(|cid| cid.hash().to_bytes())
+                .collect::<Vec<_>>(),
+        )
+        .await?;
+    let event = |servers: usize| RoutingEvent {
+        extra: servers.to_string(),
+        kind: FINAL_PEER,
+        ..nothing()
+    };
+    let lines: Vec<_> = stored
+        .into_iter()
+        .map(|servers| Ok(reply::line(&event(servers))))
+        .collect();
     reply::stream(StreamType::Lines, params.trailers, stream::iter(lines)).await
 }
 
@@ -91,19 +155,39 @@ fn value_key(text: &str) -> Result<Vec<u8>, HttpError> {
         ["", kind @ ("ipns" | "pk"), name] => cids::peer_named(name).map(|peer| (kind, peer)),
         _ => None,
     };
-    let wrong = || HttpError::invalid(format!("'{text}' is no key of a value: give /ipns/NAME or /pk/PEER"));
-    key.map(|(kind, peer)| [format!("/{kind}/").as_bytes(), &peer.to_bytes()].concat()).ok_or_else(wrong)
+    let wrong = || {
+        HttpError::invalid(format!(
+            "'{text}' is no key of a value: give /ipns/NAME or /pk/PEER"
+        ))
+    };
+    key.map(|(kind, peer)| [format!("/{kind}/").as_bytes(), &peer.to_bytes()].concat())
+        .ok_or_else(wrong)
 }
 
 /// The newest value of a key, in base64 in `Extra`.
-pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+pub async fn get(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Response<Body>, HttpError> {
     let key = value_key(params.arg("key")?)?;
     let value = node.online()?.net.dht().get_value(&key).await?;
-    one(&params, RoutingEvent { extra: BASE64.encode(&value), kind: VALUE, ..nothing() }).await
+    one(
+        &params,
+        RoutingEvent {
+            extra: BASE64.encode(&value),
+            kind: VALUE,
+            ..nothing()
+        },
+    )
+    .await
 }
 
 /// Stores a value, the file of the form, at the closest servers of its key.
-pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Result<Response<Body>, HttpError> {
+pub async fn put(
+    State(node): State<Node>,
+    params: Params,
+    mut form: Form,
+) -> Result<Response<Body>, HttpError> {
     let text = params.arg("key")?;
     let key = value_key(text)?;
     let value = form.file("value-file").await?;
@@ -112,19 +196,41 @@ pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Re
             params.names(&node)?.keep(name, &value).await?;
         }
         _ => {
-            node.online()?.net.dht().put_value(&key, value.to_vec()).await?;
+            node.online()?
+                .net
+                .dht()
+                .put_value(&key, value.to_vec())
+                .await?;
         }
     }
     let id = text.rsplit('/').next().unwrap_or_default().to_owned();
-    one(&params, RoutingEvent { id, kind: VALUE, ..nothing() }).await
+    one(
+        &params,
+        RoutingEvent {
+            id,
+            kind: VALUE,
+            ..nothing()
+        },
+    )
+    .await
 }
 
 async fn one(params: &Params, event: RoutingEvent) -> Result<Response<Body>, HttpError> {
-    reply::stream(StreamType::Lines, params.trailers, reply::once(reply::line(&event))).await
+    reply::stream(
+        StreamType::Lines,
+        params.trailers,
+        reply::once(reply::line(&event)),
+    )
+    .await
 }
 
 fn nothing() -> RoutingEvent {
-    RoutingEvent { extra: String::new(), id: String::new(), responses: Vec::new(), kind: 0 }
+    RoutingEvent {
+        extra: String::new(),
+        id: String::new(),
+        responses: Vec::new(),
+        kind: 0,
+    }
 }
 
 async fn timeout_elapsed(limit: Option<std::time::Duration>) {
@@ -139,7 +245,10 @@ fn event(record: ProviderRecord) -> RoutingEvent {
     RoutingEvent {
         extra: String::new(),
         id: record.from.to_string(),
-        responses: vec![RoutingPeer { id: record.peer.to_string(), addrs }],
+        responses: vec![RoutingPeer {
+            id: record.peer.to_string(),
+            addrs,
+        }],
         kind: PROVIDER,
     }
 }

@@ -23,19 +23,44 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/stats/bw", Scope::Read, "Bytes exchanged with peers, and their rates", bandwidth)
-            .text("peer", "Only those of this peer")
-            .text("proto", "Only those of this protocol")
-            .flag("poll", "Send a line at every interval, without end")
-            .duration("interval", "By default 1s; at least 200ms")
-            .lines::<BandwidthLine>(),
-        Route::post("/api/v0/stats/dht", Scope::Read, "The routing tables of the DHTs", dht)
-            .args("wan or lan; by default all")
-            .optional()
-            .lines::<DhtLine>(),
-        Route::post("/api/v0/stats/bitswap", Scope::Read, "The same as `bitswap/stat`", bitswap::stat),
-        Route::post("/api/v0/stats/provide", Scope::Read, "The same as `provide/stat`", provide::stat),
-        Route::post("/api/v0/stats/reprovide", Scope::Read, "The same as `provide/stat`", provide::stat),
+        Route::post(
+            "/api/v0/stats/bw",
+            Scope::Read,
+            "Bytes exchanged with peers, and their rates",
+            bandwidth,
+        )
+        .text("peer", "Only those of this peer")
+        .text("proto", "Only those of this protocol")
+        .flag("poll", "Send a line at every interval, without end")
+        .duration("interval", "By default 1s; at least 200ms")
+        .lines::<BandwidthLine>(),
+        Route::post(
+            "/api/v0/stats/dht",
+            Scope::Read,
+            "The routing tables of the DHTs",
+            dht,
+        )
+        .args("wan or lan; by default all")
+        .optional()
+        .lines::<DhtLine>(),
+        Route::post(
+            "/api/v0/stats/bitswap",
+            Scope::Read,
+            "The same as `bitswap/stat`",
+            bitswap::stat,
+        ),
+        Route::post(
+            "/api/v0/stats/provide",
+            Scope::Read,
+            "The same as `provide/stat`",
+            provide::stat,
+        ),
+        Route::post(
+            "/api/v0/stats/reprovide",
+            Scope::Read,
+            "The same as `provide/stat`",
+            provide::stat,
+        ),
     ]
 }
 
@@ -53,13 +78,23 @@ async fn measure(net: Net, traffic: Traffic, span: Duration) -> BandwidthLine {
     let (began, before) = (time::timer_now(), net.bandwidth().bytes(&traffic));
     tokio::time::sleep(span).await;
     let after = net.bandwidth().bytes(&traffic);
-    let [rate_in, rate_out] =
-        [0, 1].map(|way| after[way].saturating_sub(before[way]) as f64 / began.elapsed().as_secs_f64());
-    BandwidthLine { total_in: after[0], total_out: after[1], rate_in, rate_out }
+    let [rate_in, rate_out] = [0, 1]
+        .map(|way| after[way].saturating_sub(before[way]) as f64 / began.elapsed().as_secs_f64());
+    BandwidthLine {
+        total_in: after[0],
+        total_out: after[1],
+        rate_in,
+        rate_out,
+    }
 }
 
 async fn bandwidth(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
-    let option = |long, short| params.text(long).or(params.text(short)).filter(|text| !text.is_empty());
+    let option = |long, short| {
+        params
+            .text(long)
+            .or(params.text(short))
+            .filter(|text| !text.is_empty())
+    };
     let traffic = match (option("peer", "p"), option("proto", "t")) {
         (None, None) => Traffic::All,
         (None, Some(protocol)) => Traffic::Protocol(protocol.into()),
@@ -69,12 +104,26 @@ async fn bandwidth(State(node): State<Node>, params: Params) -> Result<Response,
         }
         (Some(_), Some(_)) => return Err(HttpError::usage("please only specify peer OR protocol")),
     };
-    let interval = params.time("interval")?.or(params.time("i")?).filter(|interval| *interval != Duration::MAX);
-    let later = params.flag("poll")?.unwrap_or(false).then(|| interval.unwrap_or(DEFAULT_INTERVAL).max(SAMPLE));
+    let interval = params
+        .time("interval")?
+        .or(params.time("i")?)
+        .filter(|interval| *interval != Duration::MAX);
+    let later = params
+        .flag("poll")?
+        .unwrap_or(false)
+        .then(|| interval.unwrap_or(DEFAULT_INTERVAL).max(SAMPLE));
     let (net, tasks) = (node.online()?.net.clone(), node.tasks().clone());
     let spans = stream::iter(std::iter::successors(Some(SAMPLE), move |_| later));
-    let lines = spans.then(move |span| measure(net.clone(), traffic.clone(), span)).map(Ok);
-    reply::lines(params.trailers, lines.take_until(async move { tasks.stopped().await }).boxed()).await
+    let lines = spans
+        .then(move |span| measure(net.clone(), traffic.clone(), span))
+        .map(Ok);
+    reply::lines(
+        params.trailers,
+        lines
+            .take_until(async move { tasks.stopped().await })
+            .boxed(),
+    )
+    .await
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -103,27 +152,48 @@ struct DhtServer {
 
 async fn dht(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
     let net = &node.online()?.net;
-    let agents: HashMap<_, _> =
-        net.peers().connected().into_iter().map(|info| (info.peer, info.agent_version)).collect();
+    let agents: HashMap<_, _> = net
+        .peers()
+        .connected()
+        .into_iter()
+        .map(|info| (info.peer, info.agent_version))
+        .collect();
     let server = |(peer, answered): (_, std::time::Instant)| DhtServer {
         connected: agents.contains_key(&peer),
         agent_version: agents.get(&peer).cloned().flatten().unwrap_or_default(),
         id: format!("{peer}"),
-        last_queried_at: Timestamp::from_millisecond(time::unix_ms() as i64 - answered.elapsed().as_millis() as i64)
-            .unwrap_or_default()
-            .to_string(),
+        last_queried_at: Timestamp::from_millisecond(
+            time::unix_ms() as i64 - answered.elapsed().as_millis() as i64,
+        )
+        .unwrap_or_default()
+        .to_string(),
     };
-    let names = if params.args().next().is_some() { params.args().collect() } else { vec!["wan", "lan"] };
+    let names = if params.args().next().is_some() {
+        params.args().collect()
+    } else {
+        vec!["wan", "lan"]
+    };
     let mut lines = Vec::new();
     for name in names {
         let public = match name.trim_end_matches("server") {
             "wan" => true,
             "lan" => false,
-            _ => return Err(HttpError::usage(format!("unknown dht type: {name}; give wan or lan"))),
+            _ => {
+                return Err(HttpError::usage(format!(
+                    "unknown dht type: {name}; give wan or lan"
+                )));
+            }
         };
         let buckets = net.dht().buckets(public).into_iter();
-        let buckets = buckets.map(|bucket| DhtBucket { peers: bucket.into_iter().map(server).collect() }).collect();
-        lines.push(Ok(DhtLine { name: name.into(), buckets }));
+        let buckets = buckets
+            .map(|bucket| DhtBucket {
+                peers: bucket.into_iter().map(server).collect(),
+            })
+            .collect();
+        lines.push(Ok(DhtLine {
+            name: name.into(),
+            buckets,
+        }));
     }
     reply::lines(params.trailers, stream::iter(lines)).await
 }

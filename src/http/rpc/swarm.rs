@@ -25,9 +25,14 @@ use crate::{
 };
 
 /// Lists connected peers.
-pub async fn peers(State(node): State<Node>, params: Params) -> Result<Json<SwarmPeers>, HttpError> {
+pub async fn peers(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<SwarmPeers>, HttpError> {
     if params.flag("streams")?.unwrap_or(false) {
-        return Err(HttpError::invalid("the streams of a peer are not listed; 'swarm resources' counts all"));
+        return Err(HttpError::invalid(
+            "the streams of a peer are not listed; 'swarm resources' counts all",
+        ));
     }
     let verbose = params.flag("verbose")?.unwrap_or(false);
     let latency = verbose || params.flag("latency")?.unwrap_or(false);
@@ -39,7 +44,11 @@ pub async fn peers(State(node): State<Node>, params: Params) -> Result<Json<Swar
         .map(|p| SwarmPeer {
             addr: without_peer(&p.address.to_string()),
             peer: p.peer.to_string(),
-            latency: p.latency.filter(|_| latency).map(|l| format!("{:?}", l)).unwrap_or_default(),
+            latency: p
+                .latency
+                .filter(|_| latency)
+                .map(|l| format!("{:?}", l))
+                .unwrap_or_default(),
             muxer: String::new(),
             direction: match p.direction {
                 _ if !direction => 0,
@@ -58,7 +67,9 @@ pub async fn peers(State(node): State<Node>, params: Params) -> Result<Json<Swar
             },
         })
         .collect();
-    Ok(Json(SwarmPeers { peers: (!list.is_empty()).then_some(list) }))
+    Ok(Json(SwarmPeers {
+        peers: (!list.is_empty()).then_some(list),
+    }))
 }
 
 fn without_peer(address: &str) -> String {
@@ -78,14 +89,22 @@ pub(super) async fn connect_to(online: &Online, address: Multiaddr) -> Result<Pe
 
 /// The peer that a text names: its ID, or a multiaddress that ends in it.
 pub(super) fn peer_in(text: &str) -> Result<PeerId, HttpError> {
-    let last = text.rsplit_once("/p2p/").or(text.rsplit_once("/ipfs/")).map_or(text, |(_, peer)| peer);
+    let last = text
+        .rsplit_once("/p2p/")
+        .or(text.rsplit_once("/ipfs/"))
+        .map_or(text, |(_, peer)| peer);
     cids::peer_named(last).ok_or_else(|| {
-        HttpError::invalid(format!("'{text}' names no peer: give a peer ID, or an address that ends in /p2p/PEER"))
+        HttpError::invalid(format!(
+            "'{text}' names no peer: give a peer ID, or an address that ends in /p2p/PEER"
+        ))
     })
 }
 
 /// Connects to the given addresses.
-pub async fn connect(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
+pub async fn connect(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<Strings>, HttpError> {
     let online = node.online()?;
     params.arg("address")?;
     let mut strings = Vec::new();
@@ -94,10 +113,15 @@ pub async fn connect(State(node): State<Node>, Args(params): Args) -> Result<Jso
         let connecting = connect_to(online, address);
         let peer = match params.timeout()? {
             None => connecting.await?,
-            Some(limit) => tokio::time::timeout(limit, connecting).await.map_err(|_| {
-                let seconds = limit.as_secs_f64();
-                HttpError::new(Kind::Timeout, format!("{text} did not answer within {seconds} s"))
-            })??,
+            Some(limit) => tokio::time::timeout(limit, connecting)
+                .await
+                .map_err(|_| {
+                    let seconds = limit.as_secs_f64();
+                    HttpError::new(
+                        Kind::Timeout,
+                        format!("{text} did not answer within {seconds} s"),
+                    )
+                })??,
         };
         strings.push(format!("connect {peer} success"));
     }
@@ -108,14 +132,19 @@ pub async fn connect(State(node): State<Node>, Args(params): Args) -> Result<Jso
 const DISCONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 /// Closes all connections to the given peers: peer IDs, or multiaddresses with one.
-pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
+pub async fn disconnect(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     params.arg("address")?;
     let mut strings = Vec::new();
     let mut named = Vec::new();
     for text in params.args() {
         heavy::step(text.len()).await;
-        named.push(peer_in(&crate::http::rest::member_names::id_of(&node, text).await?)?);
+        named.push(peer_in(
+            &crate::http::rest::member_names::id_of(&node, text).await?,
+        )?);
     }
     for peer in named {
         heavy::step(0).await;
@@ -126,10 +155,20 @@ pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<
         }
         let mut events = peers.subscribe();
         peers.disconnect(peer);
-        let closed =
-            async { while peers.is_connected(&peer) && !matches!(events.recv().await, Err(RecvError::Closed)) {} };
-        let late = |_| HttpError::new(Kind::Timeout, format!("the connections to {peer} are still closing"));
-        tokio::time::timeout(DISCONNECT_LIMIT, closed).await.map_err(late)?;
+        let closed = async {
+            while peers.is_connected(&peer)
+                && !matches!(events.recv().await, Err(RecvError::Closed))
+            {}
+        };
+        let late = |_| {
+            HttpError::new(
+                Kind::Timeout,
+                format!("the connections to {peer} are still closing"),
+            )
+        };
+        tokio::time::timeout(DISCONNECT_LIMIT, closed)
+            .await
+            .map_err(late)?;
         strings.push(format!("disconnect {peer} success"));
     }
     Ok(Json(Strings { strings }))
@@ -146,9 +185,18 @@ pub struct AddrsReply {
 /// Lists the known addresses of the connected peers.
 pub async fn addrs(State(node): State<Node>) -> Result<Json<AddrsReply>, HttpError> {
     let peers = node.online()?.net.peers();
-    let known =
-        |peer: &PeerId| peers.addresses_of(peer).iter().map(|address| without_peer(&address.to_string())).collect();
-    let addrs = peers.connected().iter().map(|info| (info.peer.to_string(), known(&info.peer))).collect();
+    let known = |peer: &PeerId| {
+        peers
+            .addresses_of(peer)
+            .iter()
+            .map(|address| without_peer(&address.to_string()))
+            .collect()
+    };
+    let addrs = peers
+        .connected()
+        .iter()
+        .map(|info| (info.peer.to_string(), known(&info.peer)))
+        .collect();
     Ok(Json(AddrsReply { addrs }))
 }
 
@@ -200,44 +248,88 @@ pub async fn resources(State(node): State<Node>) -> Result<Json<Value>, HttpErro
 /// Lists the address filters.
 pub async fn filters(State(node): State<Node>) -> Result<Json<Strings>, HttpError> {
     let filters = node.online()?.net.peers().filters();
-    Ok(Json(Strings { strings: filters.iter().map(ToString::to_string).collect() }))
+    Ok(Json(Strings {
+        strings: filters.iter().map(ToString::to_string).collect(),
+    }))
 }
 
 async fn filters_named(params: &Params) -> Result<Vec<AddressFilter>, HttpError> {
     params.arg("address")?;
-    params.parse_args(str::parse::<AddressFilter>).await.map_err(HttpError::invalid)
+    params
+        .parse_args(str::parse::<AddressFilter>)
+        .await
+        .map_err(HttpError::invalid)
 }
 
 /// Adds address filters, until the daemon stops.
-pub async fn add_filters(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
+pub async fn add_filters(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     let filters = filters_named(&params).await?;
-    if !filters.iter().all(|filter| peers.add_filter(filter.clone())) {
-        return Err(HttpError::new(Kind::Busy, "there are too many address filters; remove some"));
+    if !filters
+        .iter()
+        .all(|filter| peers.add_filter(filter.clone()))
+    {
+        return Err(HttpError::new(
+            Kind::Busy,
+            "there are too many address filters; remove some",
+        ));
     }
-    Ok(Json(Strings { strings: filters.iter().map(ToString::to_string).collect() }))
+    Ok(Json(Strings {
+        strings: filters.iter().map(ToString::to_string).collect(),
+    }))
 }
 
 /// Removes address filters; `all` removes all.
-pub async fn remove_filters(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
+pub async fn remove_filters(
+    State(node): State<Node>,
+    Args(params): Args,
+) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     let all = ["all", "*"].contains(&params.arg("address")?);
-    let mut filters = if all { peers.filters() } else { filters_named(&params).await? };
+    let mut filters = if all {
+        peers.filters()
+    } else {
+        filters_named(&params).await?
+    };
     filters.retain(|filter| peers.remove_filter(filter));
-    Ok(Json(Strings { strings: filters.iter().map(ToString::to_string).collect() }))
+    Ok(Json(Strings {
+        strings: filters.iter().map(ToString::to_string).collect(),
+    }))
 }
 
 /// Lists the addresses on which the node listens.
-pub async fn listen_addrs(State(node): State<Node>, params: Params) -> Result<Json<Strings>, HttpError> {
+pub async fn listen_addrs(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<Strings>, HttpError> {
     own(&node, &params, node.online()?.net.peers().listen_addrs())
 }
 
 /// Lists the addresses that the node announces.
-pub async fn local_addrs(State(node): State<Node>, params: Params) -> Result<Json<Strings>, HttpError> {
+pub async fn local_addrs(
+    State(node): State<Node>,
+    params: Params,
+) -> Result<Json<Strings>, HttpError> {
     own(&node, &params, node.online()?.net.peers().announce_addrs())
 }
 
-fn own(node: &Node, params: &Params, addresses: Vec<Multiaddr>) -> Result<Json<Strings>, HttpError> {
-    let id = if params.flag("id")?.unwrap_or(false) { format!("/p2p/{}", node.peer_id()) } else { String::new() };
-    Ok(Json(Strings { strings: addresses.iter().map(|address| format!("{address}{id}")).collect() }))
+fn own(
+    node: &Node,
+    params: &Params,
+    addresses: Vec<Multiaddr>,
+) -> Result<Json<Strings>, HttpError> {
+    let id = if params.flag("id")?.unwrap_or(false) {
+        format!("/p2p/{}", node.peer_id())
+    } else {
+        String::new()
+    };
+    Ok(Json(Strings {
+        strings: addresses
+            .iter()
+            .map(|address| format!("{address}{id}"))
+            .collect(),
+    }))
 }

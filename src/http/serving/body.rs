@@ -24,14 +24,25 @@ struct Watched {
 
 /// Tells `serving` of each piece of the body.
 pub(super) fn watched(body: Body, serving: &Arc<Serving>, size: Option<BodySize>) -> Body {
-    if body.is_end_stream() { body } else { Body::new(Watched { body, serving: serving.clone(), size }) }
+    if body.is_end_stream() {
+        body
+    } else {
+        Body::new(Watched {
+            body,
+            serving: serving.clone(),
+            size,
+        })
+    }
 }
 
 impl HttpBody for Watched {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if let (Some(size), Some(Ok(frame))) = (&mut self.size, &frame) {
             size.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -62,7 +73,12 @@ pub(super) fn until(body: Body, end: &CancellationToken) -> Body {
         let (mut body, end) = state?;
         match end.run_until_cancelled(body.frame()).await {
             Some(frame) => Some((frame?, Some((body, end)))),
-            None => Some((reply::failed(HttpError::stopping(), true).await.map_err(axum::Error::new), None)),
+            None => Some((
+                reply::failed(HttpError::stopping(), true)
+                    .await
+                    .map_err(axum::Error::new),
+                None,
+            )),
         }
     });
     Body::new(StreamBody::new(frames))

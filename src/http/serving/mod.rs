@@ -93,10 +93,20 @@ impl Serving {
     pub fn serve(self: &Arc<Self>, servers: &[Server], handler: &Handler, tasks: &Tasks) {
         let handler = self.until_shutdown(handler.clone());
         for worker in 0..self.workers.len() {
-            let daemon = Daemon { serving: self.clone(), worker };
-            tasks.spawn("api worker", worker::supervise(daemon, servers.to_vec(), handler.clone(), tasks.clone()));
+            let daemon = Daemon {
+                serving: self.clone(),
+                worker,
+            };
+            tasks.spawn(
+                "api worker",
+                worker::supervise(daemon, servers.to_vec(), handler.clone(), tasks.clone()),
+            );
         }
-        tracing::info!(pid = std::process::id(), workers = self.workers.len(), "serving the API");
+        tracing::info!(
+            pid = std::process::id(),
+            workers = self.workers.len(),
+            "serving the API"
+        );
     }
 
     /// Serves the gateway, without workers. A stop waits for its requests too.
@@ -114,7 +124,9 @@ impl Serving {
         });
         let accepting = async move {
             let acceptor = Acceptor::default();
-            draining.run_until_cancelled(server.accept(handler, &acceptor, &group)).await;
+            draining
+                .run_until_cancelled(server.accept(handler, &acceptor, &group))
+                .await;
             drop(server);
             acceptor.drain(Duration::MAX).await;
         };
@@ -129,20 +141,39 @@ impl Serving {
             async move {
                 match responding {
                     Some(responding) => responding.await,
-                    None => (StatusCode::SERVICE_UNAVAILABLE, HttpError::stopping()).into_response(),
+                    None => {
+                        (StatusCode::SERVICE_UNAVAILABLE, HttpError::stopping()).into_response()
+                    }
                 }
             }
         })
     }
 
     /// Counts a response in the metrics; returns the meter of its body, if that is content.
-    fn measure(&self, operation: &'static str, response: &web::Response, took: Duration) -> Option<BodySize> {
+    fn measure(
+        &self,
+        operation: &'static str,
+        response: &web::Response,
+        took: Duration,
+    ) -> Option<BodySize> {
         // Kubo's API answers 500 to the caller's mistakes too.
-        let kind = response.extensions().get::<HttpError>().map(|error| error.kind);
+        let kind = response
+            .extensions()
+            .get::<HttpError>()
+            .map(|error| error.kind);
         let is_mistake = matches!(kind, Some(Kind::Invalid | Kind::NotFound | Kind::Conflict));
         let status = response.status();
-        self.operations.record(operation, status.as_u16(), status.is_server_error() && !is_mistake, took);
-        if status.is_success() { self.operations.download(operation) } else { None }
+        self.operations.record(
+            operation,
+            status.as_u16(),
+            status.is_server_error() && !is_mistake,
+            took,
+        );
+        if status.is_success() {
+            self.operations.download(operation)
+        } else {
+            None
+        }
     }
 
     /// Replaces every acceptor. The old ones finish their requests, and no connection is refused meanwhile.
@@ -168,7 +199,10 @@ impl Serving {
             () = tokio::time::sleep(self.drain_timeout()) => {}
         }
         if let requests @ 1.. = self.in_flight() {
-            tracing::warn!(requests, "unfinished requests are ended; --worker-restart-timeout gives them more time");
+            tracing::warn!(
+                requests,
+                "unfinished requests are ended; --worker-restart-timeout gives them more time"
+            );
         }
     }
 
@@ -185,16 +219,25 @@ impl Serving {
     }
 
     pub fn workers(&self) -> Vec<WorkerStatus> {
-        self.workers.iter().enumerate().map(|(id, worker)| worker.status(id)).collect()
+        self.workers
+            .iter()
+            .enumerate()
+            .map(|(id, worker)| worker.status(id))
+            .collect()
     }
 
     pub fn in_flight(&self) -> usize {
-        self.workers().iter().map(|worker| worker.active_requests).sum()
+        self.workers()
+            .iter()
+            .map(|worker| worker.active_requests)
+            .sum()
     }
 
     pub fn statistics(&self) -> RequestStatistics {
         let mut all = Requests::default();
-        self.workers.iter().for_each(|worker| all.merge(&worker.state().requests));
+        self.workers
+            .iter()
+            .for_each(|worker| all.merge(&worker.state().requests));
         all.statistics(self.uptime())
     }
 }
@@ -212,7 +255,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Daemon {
     type Rejection = HttpError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Daemon, HttpError> {
-        let missing = || HttpError::new(Kind::Offline, "only a node that runs as 'ipfs-kit daemon' has this route");
+        let missing = || {
+            HttpError::new(
+                Kind::Offline,
+                "only a node that runs as 'ipfs-kit daemon' has this route",
+            )
+        };
         parts.extensions.get().cloned().ok_or_else(missing)
     }
 }

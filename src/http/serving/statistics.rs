@@ -62,7 +62,12 @@ impl Requests {
 
     pub fn statistics(&self, now: Duration) -> RequestStatistics {
         let (total, since) = (self.count(), now.as_secs().saturating_sub(WINDOW_S));
-        let recent: u64 = self.recent.iter().filter(|(second, _)| *second >= since).map(|(_, count)| count).sum();
+        let recent: u64 = self
+            .recent
+            .iter()
+            .filter(|(second, _)| *second >= since)
+            .map(|(_, count)| count)
+            .sum();
         RequestStatistics {
             total_requests: total,
             successful_requests: total - self.failed,
@@ -83,9 +88,25 @@ mod tests {
     #[test]
     fn the_rate_forgets_old_requests_and_the_totals_do_not() {
         let mut requests = Requests::default();
-        (0..2000).for_each(|n| requests.record(Duration::from_millis(n * 100), Duration::from_secs(1), n % 4 == 0));
+        (0..2000).for_each(|n| {
+            requests.record(
+                Duration::from_millis(n * 100),
+                Duration::from_secs(1),
+                n % 4 == 0,
+            )
+        });
         let at = |second| requests.statistics(Duration::from_secs(second));
-        assert_eq!([200, 230, 300].map(|second| at(second).requests_per_second), [10.0, 5.0, 0.0]);
-        assert_eq!((at(300).total_requests, at(300).success_rate, at(300).avg_response_time), (2000, 75.0, 1.0));
+        assert_eq!(
+            [200, 230, 300].map(|second| at(second).requests_per_second),
+            [10.0, 5.0, 0.0]
+        );
+        assert_eq!(
+            (
+                at(300).total_requests,
+                at(300).success_rate,
+                at(300).avg_response_time
+            ),
+            (2000, 75.0, 1.0)
+        );
     }
 }

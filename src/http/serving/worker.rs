@@ -69,14 +69,24 @@ impl Worker {
 }
 
 /// Runs one acceptor after another until the daemon stops.
-pub(super) async fn supervise(daemon: Daemon, servers: Vec<Server>, handler: Handler, tasks: Tasks) {
+pub(super) async fn supervise(
+    daemon: Daemon,
+    servers: Vec<Server>,
+    handler: Handler,
+    tasks: Tasks,
+) {
     let serving = &daemon.serving;
     let (worker, mut restart) = (&serving.workers[daemon.worker], serving.restart.subscribe());
     loop {
-        let (acceptor, retired) = (worker.state().acceptor.clone(), serving.draining.child_token());
+        let (acceptor, retired) = (
+            worker.state().acceptor.clone(),
+            serving.draining.child_token(),
+        );
         let tracked = serving.acceptors.token();
         let handler = observed(handler.clone(), daemon.clone(), retired.clone());
-        let loops = servers.iter().map(|server| server.accept(handler.clone(), &acceptor, &tasks));
+        let loops = servers
+            .iter()
+            .map(|server| server.accept(handler.clone(), &acceptor, &tasks));
         let accepting = AssertUnwindSafe(join_all(loops)).catch_unwind();
         let panicked = tokio::select! {
             ended = accepting => ended.is_err(),
@@ -87,7 +97,11 @@ pub(super) async fn supervise(daemon: Daemon, servers: Vec<Server>, handler: Han
         retired.cancel();
         worker.state().is_down = true;
         // A node that stops ends the last requests itself, with an error that says so.
-        let limit = if stops { Duration::MAX } else { serving.drain_timeout() };
+        let limit = if stops {
+            Duration::MAX
+        } else {
+            serving.drain_timeout()
+        };
         tasks.spawn("retired acceptor", async move {
             acceptor.drain(limit).await;
             drop(tracked);
@@ -96,7 +110,10 @@ pub(super) async fn supervise(daemon: Daemon, servers: Vec<Server>, handler: Han
             return;
         }
         if panicked {
-            tracing::error!(worker = daemon.worker, "a worker of the API has failed and is restarted");
+            tracing::error!(
+                worker = daemon.worker,
+                "a worker of the API has failed and is restarted"
+            );
             tokio::time::sleep(RESTART_PAUSE).await;
         }
         let mut state = worker.state();
@@ -114,21 +131,39 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
         let began = daemon.serving.uptime();
         request.extensions_mut().insert(daemon.clone());
         let size = daemon.serving.operations.upload(request.uri().path());
-        let responding = handler(request.map(|body| body::watched(body, &daemon.serving, size)), connection);
+        let responding = handler(
+            request.map(|body| body::watched(body, &daemon.serving, size)),
+            connection,
+        );
         async move {
-            let response = AssertUnwindSafe(responding).catch_unwind().await.unwrap_or_else(|_| {
-                HttpError::new(Kind::Bug, "an internal error; the daemon's standard error has its place")
+            let response = AssertUnwindSafe(responding)
+                .catch_unwind()
+                .await
+                .unwrap_or_else(|_| {
+                    HttpError::new(
+                        Kind::Bug,
+                        "an internal error; the daemon's standard error has its place",
+                    )
                     .into_response()
-            });
+                });
             let (Daemon { serving, worker }, retired) = &*shared;
             let (now, status) = (serving.uptime(), response.status().as_u16());
-            serving.workers[*worker].state().requests.record(now, now - began, status >= 400);
+            serving.workers[*worker]
+                .state()
+                .requests
+                .record(now, now - began, status >= 400);
             let route = response.extensions().get::<&'static Route>().copied();
-            let size = serving.measure(route.map_or("(unknown)", |route| route.path), &response, now - began);
+            let size = serving.measure(
+                route.map_or("(unknown)", |route| route.path),
+                &response,
+                now - began,
+            );
             // Not the URI, which may have a secret.
             tracing::debug!(worker, route = route.map(|route| route.path), status, took = ?(now - began), "request");
             match route {
-                Some(route) if route.is_endless && status == 200 => response.map(|body| body::until(body, retired)),
+                Some(route) if route.is_endless && status == 200 => {
+                    response.map(|body| body::until(body, retired))
+                }
                 _ => response.map(|body| body::watched(body, serving, size)),
             }
         }

@@ -21,10 +21,26 @@ use crate::node::Node;
 
 /// Path, media type and content.
 const FILES: [(&str, &str, &[u8]); 4] = [
-    ("/ui/", "text/html; charset=utf-8", include_bytes!("assets/index.html")),
-    ("/ui/app.js", "text/javascript; charset=utf-8", include_bytes!("assets/app.js")),
-    ("/ui/app.css", "text/css; charset=utf-8", include_bytes!("assets/app.css")),
-    ("/ui/icon.svg", "image/svg+xml", include_bytes!("assets/icon.svg")),
+    (
+        "/ui/",
+        "text/html; charset=utf-8",
+        include_bytes!("assets/index.html"),
+    ),
+    (
+        "/ui/app.js",
+        "text/javascript; charset=utf-8",
+        include_bytes!("assets/app.js"),
+    ),
+    (
+        "/ui/app.css",
+        "text/css; charset=utf-8",
+        include_bytes!("assets/app.css"),
+    ),
+    (
+        "/ui/icon.svg",
+        "image/svg+xml",
+        include_bytes!("assets/icon.svg"),
+    ),
 ];
 
 static ASSETS: LazyLock<[Asset; FILES.len()]> = LazyLock::new(|| FILES.map(Asset::new));
@@ -39,8 +55,16 @@ struct Asset {
 impl Asset {
     fn new((_, media_type, plain): (&str, &'static str, &'static [u8])) -> Asset {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-        let gzipped = encoder.write_all(plain).and_then(|()| encoder.finish()).expect("a Vec takes every write");
-        Asset { media_type, plain, gzipped, etag: format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(plain)[..12])) }
+        let gzipped = encoder
+            .write_all(plain)
+            .and_then(|()| encoder.finish())
+            .expect("a Vec takes every write");
+        Asset {
+            media_type,
+            plain,
+            gzipped,
+            etag: format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(plain)[..12])),
+        }
     }
 
     fn respond(&'static self, node: &Node, request: &HeaderMap) -> Response {
@@ -55,13 +79,21 @@ impl Asset {
             (header::ETAG, self.etag.as_str()),
         ];
         let lists = |name: header::HeaderName, item: &str| {
-            let list = request.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            let list = request
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default();
             list.split(',').any(|listed| listed.trim() == item)
         };
         if lists(header::IF_NONE_MATCH, &self.etag) {
             (StatusCode::NOT_MODIFIED, headers).into_response()
         } else if lists(header::ACCEPT_ENCODING, "gzip") {
-            (headers, [(header::CONTENT_ENCODING, "gzip")], self.gzipped.as_slice()).into_response()
+            (
+                headers,
+                [(header::CONTENT_ENCODING, "gzip")],
+                self.gzipped.as_slice(),
+            )
+                .into_response()
         } else {
             (headers, self.plain).into_response()
         }
@@ -73,8 +105,9 @@ pub(super) fn router() -> Router<Node> {
     // Relative, for a proxy that serves the API below a path.
     let mut router = Router::new().route("/ui", get(|| async { Redirect::temporary("ui/") }));
     for (index, (path, ..)) in FILES.into_iter().enumerate() {
-        let file =
-            move |State(node): State<Node>, request: HeaderMap| async move { ASSETS[index].respond(&node, &request) };
+        let file = move |State(node): State<Node>, request: HeaderMap| async move {
+            ASSETS[index].respond(&node, &request)
+        };
         router = router.route(path, get(file));
     }
     router
@@ -84,8 +117,17 @@ pub(super) fn router() -> Router<Node> {
 /// becoming markup.
 fn policy(gateway: Option<&str>) -> String {
     // By its port: only the browser knows the name under which it reaches this machine.
-    let source = gateway.and_then(|url| Some(format!("{}://*:{}", url.split_once(':')?.0, url.rsplit_once(':')?.1)));
-    let (also, only) = (source.as_deref().unwrap_or_default(), source.as_deref().unwrap_or("'none'"));
+    let source = gateway.and_then(|url| {
+        Some(format!(
+            "{}://*:{}",
+            url.split_once(':')?.0,
+            url.rsplit_once(':')?.1
+        ))
+    });
+    let (also, only) = (
+        source.as_deref().unwrap_or_default(),
+        source.as_deref().unwrap_or("'none'"),
+    );
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; img-src 'self' {also}; \
          media-src {only}; frame-src {only}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \

@@ -30,7 +30,10 @@ const SLOW: Duration = Duration::from_secs(3);
 
 /// Two owners take turns, so that one checkpoint stays pinned while the next is copied.
 pub fn owner(job: &str, number: u64) -> Owner {
-    Owner::Checkpoint { job: job.into(), slot: (number % 2) as u8 }
+    Owner::Checkpoint {
+        job: job.into(),
+        slot: (number % 2) as u8,
+    }
 }
 
 /// The copies of a root.
@@ -42,7 +45,12 @@ pub struct Copies {
 
 impl Leader {
     /// Pins content in the cluster, and waits until every holder that can has a copy.
-    pub(super) async fn keep(&self, entry: &Entry, owner: &Owner, cid: Cid) -> Result<Copies, Error> {
+    pub(super) async fn keep(
+        &self,
+        entry: &Entry,
+        owner: &Owner,
+        cid: Cid,
+    ) -> Result<Copies, Error> {
         let cluster = self.jobs.cluster()?;
         while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
             if !is_passing(&error) {
@@ -54,19 +62,33 @@ impl Leader {
 
         let report = async {
             tokio::time::sleep(SLOW).await;
-            *lock(&entry.waiting) =
-                Some(format!("members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"));
+            *lock(&entry.waiting) = Some(format!(
+                "members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"
+            ));
         };
         let copied = alongside(cluster.wait_for_copies(cid).boxed(), Some(report)).await;
         *lock(&entry.waiting) = None;
 
         let status = copied?;
-        let holders = status.replicas.iter().filter(|copy| copy.state == "pinned").map(|copy| copy.peer).collect();
-        Ok(Copies { holders, wanted: status.replicas.len().min(status.target as usize) })
+        let holders = status
+            .replicas
+            .iter()
+            .filter(|copy| copy.state == "pinned")
+            .map(|copy| copy.peer)
+            .collect();
+        Ok(Copies {
+            holders,
+            wanted: status.replicas.len().min(status.target as usize),
+        })
     }
 
     /// As [`Leader::keep`], until the job's author is not the only member that has the input.
-    pub(super) async fn keep_input(&self, entry: &Entry, cid: Cid, author: PeerId) -> Result<(), Error> {
+    pub(super) async fn keep_input(
+        &self,
+        entry: &Entry,
+        cid: Cid,
+        author: PeerId,
+    ) -> Result<(), Error> {
         let content = &self.jobs.content;
 
         // A leecher may be connected to masters only.
@@ -76,7 +98,9 @@ impl Leader {
         {
             fetch_held(content, cid).await?;
         }
-        if self.keep(entry, &entry.owner(), cid).await?.holders == [author] && self.has_space_for(cid).await? {
+        if self.keep(entry, &entry.owner(), cid).await?.holders == [author]
+            && self.has_space_for(cid).await?
+        {
             fetch_held(content, cid).await?;
         }
         Ok(())
@@ -85,7 +109,8 @@ impl Leader {
     /// Whether an input may go through this node's store. Members copy a larger one from where it is.
     pub(super) async fn has_space_for(&self, input: Cid) -> Result<bool, Error> {
         let bytes = self.jobs.link("", input).await?.0.tsize;
-        Ok(!self.jobs.content.is_in_spread_pin(input).boxed().await && self.jobs.has_space_for(bytes).await)
+        Ok(!self.jobs.content.is_in_spread_pin(input).boxed().await
+            && self.jobs.has_space_for(bytes).await)
     }
 
     /// Replaces the checkpoint. `journal` must continue the one that [`Leader::restore`] has returned.
@@ -95,8 +120,17 @@ impl Leader {
             let file = jobs.put_file(JOURNAL, to_json(&journal)).await?;
             entry.usage.journal.set(file.tsize);
 
-            let link = |(name, (cid, tsize)): (String, _)| DirEntry { name: name.into(), cid, tsize };
-            let links: Vec<_> = journal.results.into_iter().map(link).chain([file]).collect();
+            let link = |(name, (cid, tsize)): (String, _)| DirEntry {
+                name: name.into(),
+                cid,
+                tsize,
+            };
+            let links: Vec<_> = journal
+                .results
+                .into_iter()
+                .map(link)
+                .chain([file])
+                .collect();
             Ok(jobs.content.put_directory(&links, &jobs.import).await?.0)
         };
         let (cid, _hold) = jobs.write_held(write.boxed()).await?;
@@ -114,14 +148,19 @@ impl Leader {
 
         let replace = |record: &mut Record| record.checkpoint.replace((number, cid)) == before;
         if self.update(entry, &replace).await? {
-            self.log.release(self.log.holds(&owner(&entry.id, number + 1))?).await?;
+            self.log
+                .release(self.log.holds(&owner(&entry.id, number + 1))?)
+                .await?;
         }
         Ok(())
     }
 
     /// Gives up a job's checkpoint and results, as a user has asked for.
     pub(super) async fn discard_results(&self, entry: &Entry) -> Result<(), Error> {
-        let inputs = self.jobs.resolve_inputs(&mut self.spec(&entry.id)?.job).await?;
+        let inputs = self
+            .jobs
+            .resolve_inputs(&mut self.spec(&entry.id)?.job)
+            .await?;
         let mut holds = self.holds_of(entry)?;
         holds.retain(|hold| !inputs.contains(&hold.cid));
         self.log.release(holds).await?;
@@ -135,10 +174,22 @@ impl Leader {
     }
 
     /// The journal of the last checkpoint, without its results.
-    pub(super) async fn read_journal(&self, entry: &Entry, limit: Duration) -> Result<Journal, Error> {
-        let Some((_, cid)) = entry.record.borrow().checkpoint else { return Ok(Journal::default()) };
+    pub(super) async fn read_journal(
+        &self,
+        entry: &Entry,
+        limit: Duration,
+    ) -> Result<Journal, Error> {
+        let Some((_, cid)) = entry.record.borrow().checkpoint else {
+            return Ok(Journal::default());
+        };
         let path = DagPath::parse(&format!("{cid}/{JOURNAL}")).map_err(ContentError::from)?;
-        from_json(self.jobs.content.with_timeout(limit).cat_all(path, MAX_JOURNAL_BYTES).await?)
+        from_json(
+            self.jobs
+                .content
+                .with_timeout(limit)
+                .cat_all(path, MAX_JOURNAL_BYTES)
+                .await?,
+        )
     }
 
     /// The journal with its results, which this node holds if they are few. It waits for as long as the checkpoint cannot be read:
@@ -164,14 +215,20 @@ impl Leader {
                 }
                 Err(error) => {
                     tracing::warn!(job = id, %error, "a job's checkpoint cannot be read yet");
-                    *lock(&entry.waiting) = Some(format!("{waiting}. The last attempt failed: {error}"));
+                    *lock(&entry.waiting) =
+                        Some(format!("{waiting}. The last attempt failed: {error}"));
                 }
             }
             tokio::time::sleep(RESTORE_PAUSE).await;
         }
     }
 
-    async fn read_checkpoint(&self, entry: &Entry, root: Cid, holds: &Holds<'_>) -> Result<Journal, Error> {
+    async fn read_checkpoint(
+        &self,
+        entry: &Entry,
+        root: Cid,
+        holds: &Holds<'_>,
+    ) -> Result<Journal, Error> {
         let content = self.jobs.content.with_timeout(RESTORE_TIMEOUT);
         holds.insert(root, content.hold(root).await?);
         let declared = match &holds.remote {
@@ -179,17 +236,28 @@ impl Leader {
             None => None,
         };
         let is_copied = declared.is_some()
-            && self.jobs.cluster()?.pin_status(root).boxed().await?.is_some_and(|status| status.complete() > 0);
+            && self
+                .jobs
+                .cluster()?
+                .pin_status(root)
+                .boxed()
+                .await?
+                .is_some_and(|status| status.complete() > 0);
         let bytes = match declared {
             Some(bytes) if is_copied && entry.terms.account.is_none() => bytes,
             Some(_) => measure(&content, root).await?,
             None => fetch_held(&content, root).await?,
         };
-        entry.usage.results.set(bytes.saturating_sub(entry.usage.journal.bytes()));
+        entry
+            .usage
+            .results
+            .set(bytes.saturating_sub(entry.usage.journal.bytes()));
 
         let mut journal = self.read_journal(entry, RESTORE_TIMEOUT).await?;
         for DirEntry { name, cid, tsize } in content.directory_links(root).await? {
-            journal.results.insert(String::from_utf8_lossy(&name).into(), (cid, tsize));
+            journal
+                .results
+                .insert(String::from_utf8_lossy(&name).into(), (cid, tsize));
         }
         journal.results.remove(JOURNAL);
         Ok(journal)

@@ -45,7 +45,12 @@ struct Coordinator<'a> {
 
 pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
     let coordinating = entry.coordinating.lock().await;
-    let ended = entry.unless(|record| record.is_removed, coordinate(&leader, &entry, round_ms).boxed()).await;
+    let ended = entry
+        .unless(
+            |record| record.is_removed,
+            coordinate(&leader, &entry, round_ms).boxed(),
+        )
+        .await;
     if let Some(Err(error)) = ended {
         tracing::warn!(job = entry.id, %error, "the state of a job cannot be recorded yet");
         leader.tasks.stop();
@@ -68,26 +73,51 @@ async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(),
     }
 
     let quota = leader.quota(&entry.terms)?;
-    let holds = Holds::new(quota.as_ref().zip(Some(&entry.usage.results)), Remote::new(&leader.jobs, true));
+    let holds = Holds::new(
+        quota.as_ref().zip(Some(&entry.usage.results)),
+        Remote::new(&leader.jobs, true),
+    );
     let is_cancelled = move |record: &Record| !record.is_in_round(round_ms);
 
     // Without the journal nothing is saved, so an unread checkpoint stays as it is.
-    let Some(mut journal) = entry.unless(is_cancelled, leader.restore(entry, &holds).boxed()).await else {
+    let Some(mut journal) = entry
+        .unless(is_cancelled, leader.restore(entry, &holds).boxed())
+        .await
+    else {
         return Ok(());
     };
     journal.resume(round_ms);
     let journal = Arc::new(Mutex::new(journal));
     *lock(&entry.journal) = Arc::downgrade(&journal);
 
-    let coordinator = Coordinator { leader, entry, round_ms, journal, quota: quota.as_ref(), holds: &holds };
+    let coordinator = Coordinator {
+        leader,
+        entry,
+        round_ms,
+        journal,
+        quota: quota.as_ref(),
+        holds: &holds,
+    };
     let ended = entry.unless(is_cancelled, coordinator.work().boxed()).await;
     coordinator.end(ended).boxed().await
 }
 
 impl Coordinator<'_> {
     async fn work(&self) -> Result<JobOutput, Error> {
-        let Coordinator { leader: Leader { jobs, log, .. }, entry, round_ms, journal, holds, .. } = self;
-        let Spec { mut job, author, reuse, .. } = self.leader.spec(&entry.id)?;
+        let Coordinator {
+            leader: Leader { jobs, log, .. },
+            entry,
+            round_ms,
+            journal,
+            holds,
+            ..
+        } = self;
+        let Spec {
+            mut job,
+            author,
+            reuse,
+            ..
+        } = self.leader.spec(&entry.id)?;
         let inputs = jobs.resolve_inputs(&mut job).await?;
         jobs.prepare_for_spread(&inputs).await;
         let _inputs = jobs.content.hold_all(&inputs).await?;
@@ -98,16 +128,34 @@ impl Coordinator<'_> {
         }
 
         let mut plans = job.plan()?;
-        plans.iter_mut().zip(reuse).for_each(|(plan, reuse)| plan.reuse = reuse);
-        let detached = Some(Detached { id: &entry.id, round_ms: *round_ms, leader: log, journal });
-        let run =
-            Run { jobs, spread: None, job: &job, plans: &plans, author, progress: &entry.progress, holds, detached };
+        plans
+            .iter_mut()
+            .zip(reuse)
+            .for_each(|(plan, reuse)| plan.reuse = reuse);
+        let detached = Some(Detached {
+            id: &entry.id,
+            round_ms: *round_ms,
+            leader: log,
+            journal,
+        });
+        let run = Run {
+            jobs,
+            spread: None,
+            job: &job,
+            plans: &plans,
+            author,
+            progress: &entry.progress,
+            holds,
+            detached,
+        };
         let running = async {
             let ended = run.stages().boxed().await;
             // So that no checkpoint is dropped in the middle of its write.
             (ended, self.leader.writing.lock().await)
         };
-        let mut output = alongside(running, Some(self.save_regularly().boxed())).await.0?;
+        let mut output = alongside(running, Some(self.save_regularly().boxed()))
+            .await
+            .0?;
 
         if output.failed.is_empty() {
             self.push(&job, &mut output).boxed().await?;
@@ -121,7 +169,9 @@ impl Coordinator<'_> {
         let result = jobs.resolve(&output.cid).await?;
         loop {
             match jobs.push(job, result).await {
-                Err(error) if is_passing(&error) => *lock(&self.entry.waiting) = Some(error.to_string()),
+                Err(error) if is_passing(&error) => {
+                    *lock(&self.entry.waiting) = Some(error.to_string())
+                }
                 pushed => return pushed.map(|version| output.set_pushed(version)),
             }
             tokio::time::sleep(PUSH_PAUSE).await;
@@ -138,7 +188,12 @@ impl Coordinator<'_> {
         if let Some(quota) = self.quota {
             self.charge_inputs(quota, inputs).await?;
         }
-        try_join_all(inputs.iter().map(|input| leader.keep_input(entry, *input, author).boxed())).await?;
+        try_join_all(
+            inputs
+                .iter()
+                .map(|input| leader.keep_input(entry, *input, author).boxed()),
+        )
+        .await?;
 
         let begin = |record: &mut Record| {
             let is_current = record.is_in_round(self.round_ms);
@@ -151,7 +206,11 @@ impl Coordinator<'_> {
 
     /// Measures the inputs before any member is told to copy them.
     async fn charge_inputs(&self, quota: &Quota, inputs: &[Cid]) -> Result<(), Error> {
-        let Coordinator { leader: Leader { jobs, .. }, entry, .. } = self;
+        let Coordinator {
+            leader: Leader { jobs, .. },
+            entry,
+            ..
+        } = self;
         let before = entry.record.borrow().clone();
         if !before.has_input {
             entry.usage.inputs.set(0);
@@ -165,7 +224,11 @@ impl Coordinator<'_> {
                 continue;
             }
 
-            let pinned = jobs.cluster()?.pin_status_without_jobs(*input).boxed().await;
+            let pinned = jobs
+                .cluster()?
+                .pin_status_without_jobs(*input)
+                .boxed()
+                .await;
             if matches!(pinned, Ok(Some(status)) if status.complete() > 0) {
                 borrowed.push(position);
             } else {
@@ -199,10 +262,16 @@ impl Coordinator<'_> {
             tokio::time::sleep(PAUSE).await;
         };
         if holders.len() < wanted {
-            output.notes.push(format!("the result had {} of {wanted} copies when the job ended", holders.len()));
+            output.notes.push(format!(
+                "the result had {} of {wanted} copies when the job ended",
+                holders.len()
+            ));
         }
         if self.quota.is_some() {
-            entry.usage.results.set(measure(&leader.jobs.content, result).await?);
+            entry
+                .usage
+                .results
+                .set(measure(&leader.jobs.content, result).await?);
         }
 
         // The last checkpoint must not keep the results when users remove their pin.
@@ -232,7 +301,11 @@ impl Coordinator<'_> {
 
     /// Records the outcome; a cancelled job has none.
     async fn end(&self, ended: Option<Result<JobOutput, Error>>) -> Result<(), Error> {
-        let Coordinator { leader: Leader { log, .. }, entry, .. } = self;
+        let Coordinator {
+            leader: Leader { log, .. },
+            entry,
+            ..
+        } = self;
         self.leader.cancel_tasks(entry).await?;
         lock(&self.journal).cancel_rest(log.now_ms());
 
@@ -242,24 +315,42 @@ impl Coordinator<'_> {
         let Some(ended) = ended else { return Ok(()) };
         let expires_ms = self.leader.expiry_from_now(entry)?;
         let end = |record: &mut Record| {
-            let (is_current, stages) = (record.is_in_round(self.round_ms), entry.progress.borrow().clone());
+            let (is_current, stages) = (
+                record.is_in_round(self.round_ms),
+                entry.progress.borrow().clone(),
+            );
             let status = &mut record.status;
             status.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
             status.error = match &ended {
-                Ok(JobOutput { failed, tasks, notes, pushed, .. }) => {
+                Ok(JobOutput {
+                    failed,
+                    tasks,
+                    notes,
+                    pushed,
+                    ..
+                }) => {
                     status.pushed.clone_from(pushed);
-                    (status.notes, status.failed) =
-                        (notes.clone(), failed.iter().take(MAX_FAILED).map(brief).collect());
-                    (!failed.is_empty()).then(|| format!("{} of {tasks} tasks did not complete", failed.len()))
+                    (status.notes, status.failed) = (
+                        notes.clone(),
+                        failed.iter().take(MAX_FAILED).map(brief).collect(),
+                    );
+                    (!failed.is_empty())
+                        .then(|| format!("{} of {tasks} tasks did not complete", failed.len()))
                 }
                 Err(error) => Some(shortened(&error.to_string(), MAX_TEXT_BYTES)),
             };
             if is_unsaved && status.error.is_some() {
-                status.notes.push("its latest results could not be copied, and are not kept".into());
+                status
+                    .notes
+                    .push("its latest results could not be copied, and are not kept".into());
             }
             status.expires_ms = expires_ms;
             status.end(
-                if status.error.is_some() { JobState::Failed } else { JobState::Completed },
+                if status.error.is_some() {
+                    JobState::Failed
+                } else {
+                    JobState::Completed
+                },
                 stages,
                 log.now_ms(),
             );
@@ -270,6 +361,15 @@ impl Coordinator<'_> {
 }
 
 fn brief(task: &FailedTask) -> FailedTask {
-    let entries = task.entries.iter().take(MAX_NAMES).map(|name| shortened(name, MAX_TEXT_BYTES)).collect();
-    FailedTask { id: task.id.clone(), error: shortened(&task.error, MAX_TEXT_BYTES), entries }
+    let entries = task
+        .entries
+        .iter()
+        .take(MAX_NAMES)
+        .map(|name| shortened(name, MAX_TEXT_BYTES))
+        .collect();
+    FailedTask {
+        id: task.id.clone(),
+        error: shortened(&task.error, MAX_TEXT_BYTES),
+        entries,
+    }
 }

@@ -69,7 +69,11 @@ impl Entry {
     }
 
     /// Awaits `work`, or drops it as soon as `stops` is true of the record.
-    async fn unless<T>(&self, stops: impl Fn(&Record) -> bool, work: BoxFuture<'_, T>) -> Option<T> {
+    async fn unless<T>(
+        &self,
+        stops: impl Fn(&Record) -> bool,
+        work: BoxFuture<'_, T>,
+    ) -> Option<T> {
         let mut record = self.record.subscribe();
         tokio::select! {
             biased;
@@ -152,13 +156,20 @@ impl Leader {
     }
 
     fn total(&self, account: &Account) -> Total {
-        lock(&self.totals).entry(account.clone()).or_default().clone()
+        lock(&self.totals)
+            .entry(account.clone())
+            .or_default()
+            .clone()
     }
 
     /// The quota of a job's submitter, if it has one.
     fn quota(&self, terms: &Terms) -> Result<Option<Quota>, Error> {
         let limited = terms.account.clone().zip(self.log.quota_bytes()?);
-        Ok(limited.map(|(account, max_bytes)| Quota { total: self.total(&account), account, max_bytes }))
+        Ok(limited.map(|(account, max_bytes)| Quota {
+            total: self.total(&account),
+            account,
+            max_bytes,
+        }))
     }
 
     /// When a job that ends now expires.
@@ -169,7 +180,11 @@ impl Leader {
 
     /// Takes in a job that the log has.
     fn add(&self, record: Record, terms: Terms) -> Arc<Entry> {
-        let total = terms.account.as_ref().map(|account| self.total(account)).unwrap_or_default();
+        let total = terms
+            .account
+            .as_ref()
+            .map(|account| self.total(account))
+            .unwrap_or_default();
         let entry = Arc::new(Entry {
             id: record.status.id.clone(),
             terms,
@@ -190,7 +205,10 @@ impl Leader {
     fn start(self: &Arc<Self>, entry: &Arc<Entry>) {
         let record = entry.record.borrow();
         if !record.status.state.has_ended() {
-            self.tasks.spawn("job", coordinator::run(self.clone(), entry.clone(), record.round_ms).boxed());
+            self.tasks.spawn(
+                "job",
+                coordinator::run(self.clone(), entry.clone(), record.round_ms).boxed(),
+            );
         }
     }
 
@@ -198,13 +216,18 @@ impl Leader {
     async fn write(&self, writes: Vec<Write>) -> Result<(), Error> {
         let unsure = self.tasks.stop_on_drop();
         let written = self.log.write(writes).await;
-        written.inspect_err(|error| tracing::warn!(%error, "a job cannot be written to the log"))?;
+        written
+            .inspect_err(|error| tracing::warn!(%error, "a job cannot be written to the log"))?;
         unsure.disarm();
         Ok(())
     }
 
     /// Changes a job if `change` returns true; returns that.
-    async fn update(&self, entry: &Entry, change: &(dyn Fn(&mut Record) -> bool + Sync)) -> Result<bool, Error> {
+    async fn update(
+        &self,
+        entry: &Entry,
+        change: &(dyn Fn(&mut Record) -> bool + Sync),
+    ) -> Result<bool, Error> {
         let _writing = self.writing.lock().await;
         let mut record = entry.record.borrow().clone();
         if !change(&mut record) {
@@ -215,7 +238,8 @@ impl Leader {
         // A row has a limited size.
         while to_json(&record).len() > requests::MAX_ROW_BYTES
             && (record.status.failed.pop().is_some() || record.status.notes.pop().is_some())
-        {}
+        {
+        }
         self.write(record.writes()).await?;
         entry.record.send_replace(record);
         Ok(true)

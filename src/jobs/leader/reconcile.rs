@@ -37,7 +37,9 @@ impl Leader {
         loop {
             if last_full.elapsed() > FULL_INTERVAL {
                 last_full = time::now();
-                lock(&self.entries).values().for_each(|entry| entry.is_reconciled.store(false, SeqCst));
+                lock(&self.entries)
+                    .values()
+                    .for_each(|entry| entry.is_reconciled.store(false, SeqCst));
             }
             if let Err(error) = self.reconcile_due().boxed().await {
                 tracing::warn!(%error, "ended jobs cannot be cleaned up yet");
@@ -76,10 +78,12 @@ impl Leader {
 
         let due = |entry: &Arc<Entry>| {
             let record = entry.record.borrow();
-            let has_work = !entry.is_reconciled.load(SeqCst) || has_archive && is_ready_for_archive(&record, now_ms);
+            let has_work = !entry.is_reconciled.load(SeqCst)
+                || has_archive && is_ready_for_archive(&record, now_ms);
             // The coordinator of a cancelled job still saves a checkpoint.
             let is_idle = record.status.state.has_ended() && entry.coordinating.try_lock().is_ok();
-            (record.is_gone(now_ms) || is_idle && has_work).then(|| (entry.clone(), record.round_ms))
+            (record.is_gone(now_ms) || is_idle && has_work)
+                .then(|| (entry.clone(), record.round_ms))
         };
         Ok(lock(&self.entries).values().filter_map(due).collect())
     }
@@ -96,7 +100,9 @@ impl Leader {
 
         let mut holds = self.holds_of(entry)?;
         let borrowed = self.borrowed_inputs(&record)?;
-        let unneeded = holds.extract_if(.., |hold| !is_needed(&record, &borrowed, hold)).collect();
+        let unneeded = holds
+            .extract_if(.., |hold| !is_needed(&record, &borrowed, hold))
+            .collect();
         self.log.release(unneeded).await?;
         if record.status.expires_ms.is_some() {
             self.log.set_expiry(holds, record.status.expires_ms).await?;
@@ -106,7 +112,10 @@ impl Leader {
         }
 
         if self.log.has_archive()? && is_ready_for_archive(&record, now_ms) {
-            self.update(entry, &|record| !std::mem::replace(&mut record.is_archived, true)).await?;
+            self.update(entry, &|record| {
+                !std::mem::replace(&mut record.is_archived, true)
+            })
+            .await?;
         }
         entry.is_reconciled.store(true, SeqCst);
         Ok(())
@@ -116,7 +125,10 @@ impl Leader {
     pub(super) async fn delete(&self, entry: &Arc<Entry>) -> Result<(), Error> {
         let id = &entry.id;
         // After a deletion, a submission with the same key is a new job of the same ID.
-        if !lock(&self.entries).get(id).is_some_and(|listed| Arc::ptr_eq(listed, entry)) {
+        if !lock(&self.entries)
+            .get(id)
+            .is_some_and(|listed| Arc::ptr_eq(listed, entry))
+        {
             return Ok(());
         }
 
@@ -135,7 +147,12 @@ impl Leader {
         self.log.release(self.holds_of(entry)?).await?;
 
         let _writing = self.writing.lock().await;
-        self.write(vec![JobRows::write(id, None), Archive::write(id, None), Specs::write(id, None)]).await?;
+        self.write(vec![
+            JobRows::write(id, None),
+            Archive::write(id, None),
+            Specs::write(id, None),
+        ])
+        .await?;
         lock(&self.entries).remove(id);
         entry.usage.clear();
         Ok(())
@@ -163,12 +180,20 @@ impl Leader {
 
         let mut job = self.spec(&record.status.id)?.job;
         let inputs = job.inputs();
-        Ok(record.borrowed.iter().filter_map(|position| cid::parse(inputs.get(*position)?).ok()).collect())
+        Ok(record
+            .borrowed
+            .iter()
+            .filter_map(|position| cid::parse(inputs.get(*position)?).ok())
+            .collect())
     }
 }
 
 fn is_ready_for_archive(record: &Record, now_ms: u64) -> bool {
-    !record.is_archived && record.status.ended_ms.is_some_and(|ended_ms| ended_ms + ARCHIVE_AFTER_MS < now_ms)
+    !record.is_archived
+        && record
+            .status
+            .ended_ms
+            .is_some_and(|ended_ms| ended_ms + ARCHIVE_AFTER_MS < now_ms)
 }
 
 /// Whether an ended job still needs one of its holds.

@@ -80,7 +80,11 @@ pub struct Record {
 impl Record {
     pub fn writes(&self) -> Vec<Write> {
         let JobStatus { id, state, cid, .. } = &self.status;
-        let row = JobRow { state: state.name().into(), cid: cid.clone(), record: to_json(self) };
+        let row = JobRow {
+            state: state.name().into(),
+            cid: cid.clone(),
+            record: to_json(self),
+        };
 
         vec![
             JobRows::write(id, (!self.is_archived).then_some(&row)),
@@ -94,6 +98,10 @@ impl Record {
 
     /// Whether the job was removed or has expired.
     pub fn is_gone(&self, now_ms: u64) -> bool {
-        self.is_removed || self.status.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+        self.is_removed
+            || self
+                .status
+                .expires_ms
+                .is_some_and(|expires_ms| expires_ms <= now_ms)
     }
 }

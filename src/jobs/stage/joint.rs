@@ -18,7 +18,9 @@ use crate::{
     base::Cid,
     cluster::{TaskId, state::HOLDS_LEVEL},
     dag::read::DirEntry,
-    jobs::{Error, chunks, executor::Ended, input::Input, results::store_paths, run::Run, spec::Plan},
+    jobs::{
+        Error, chunks, executor::Ended, input::Input, results::store_paths, run::Run, spec::Plan,
+    },
 };
 
 /// With fewer entries, reuse makes about as many tasks as a stage has without it.
@@ -42,11 +44,16 @@ pub struct Joining {
 impl Joining {
     /// `None` if each chunk needs a task of its own.
     pub fn new(run: &Run<'_>, plan: &Plan, input: &Input, slots: u32) -> Option<Self> {
-        let has_small_chunks = plan.each && plan.chunk.is_none() && input.entries().len() > MIN_STAGE_ENTRIES;
+        let has_small_chunks =
+            plan.each && plan.chunk.is_none() && input.entries().len() > MIN_STAGE_ENTRIES;
         // The next leader has to derive the same tasks for a detached job.
         let may_join = has_small_chunks && run.detached.is_none() && may_write_cache(run);
 
-        may_join.then(|| Joining { slots: slots.max(1) as usize, has_passed: false.into(), has_failed: false.into() })
+        may_join.then(|| Joining {
+            slots: slots.max(1) as usize,
+            has_passed: false.into(),
+            has_failed: false.into(),
+        })
     }
 
     /// The most tasks at a time after so many chunks have ended. It starts low, so that chunks are left to join.
@@ -69,8 +76,12 @@ fn may_write_cache(run: &Run<'_>) -> bool {
     if run.job.is_unpinned {
         return false;
     }
-    let Some(cluster) = &run.jobs.cluster else { return true };
-    let Some(raft) = cluster.raft() else { return false };
+    let Some(cluster) = &run.jobs.cluster else {
+        return true;
+    };
+    let Some(raft) = cluster.raft() else {
+        return false;
+    };
 
     // A leader of an earlier release would refuse them.
     raft.status().is_leader || raft.state().level().is_ok_and(|level| level >= HOLDS_LEVEL)
@@ -79,12 +90,21 @@ fn may_write_cache(run: &Run<'_>) -> bool {
 impl Stage<'_> {
     /// `Some` while chunks may be joined.
     pub(super) fn joining(&self) -> Option<&Joining> {
-        self.joining.as_ref().filter(|joining| !joining.has_failed.load(Ordering::Relaxed))
+        self.joining
+            .as_ref()
+            .filter(|joining| !joining.has_failed.load(Ordering::Relaxed))
     }
 
     /// The parts of the next task: `first`, and those from the stack `open` that join it.
-    pub(super) fn join(&self, first: Part, open: &mut Vec<Part>, entries_per_second: f64) -> Vec<Part> {
-        let (Some(joining), Some(reuse)) = (self.joining(), &self.reuse) else { return vec![first] };
+    pub(super) fn join(
+        &self,
+        first: Part,
+        open: &mut Vec<Part>,
+        entries_per_second: f64,
+    ) -> Vec<Part> {
+        let (Some(joining), Some(reuse)) = (self.joining(), &self.reuse) else {
+            return vec![first];
+        };
         let is_new = |part: &Part| part.input.is_some_and(|input| !reuse.has(&input));
         if !is_new(&first) {
             return vec![first];
@@ -93,12 +113,16 @@ impl Stage<'_> {
         let Range { start, mut end } = first.range;
         let max_entries = joining.max_entries(entries_per_second, self.input.len() - start);
         let fits = |end: usize| {
-            let sizes = self.input.entries()[start..end].iter().map(|entry| entry.tsize);
+            let sizes = self.input.entries()[start..end]
+                .iter()
+                .map(|entry| entry.tsize);
             sizes.len() <= max_entries && sizes.fold(0, u64::saturating_add) <= chunks::SMALL.1
         };
 
         let mut parts = vec![first];
-        while let Some(next) = open.pop_if(|next| next.range.start == end && is_new(next) && fits(next.range.end)) {
+        while let Some(next) =
+            open.pop_if(|next| next.range.start == end && is_new(next) && fits(next.range.end))
+        {
             end = next.range.end;
             parts.push(next);
         }
@@ -122,25 +146,42 @@ impl Stage<'_> {
             Ended::Completed { result, .. } => result,
             Ended::Failed(_) => None,
             Ended::Stopped(error) => {
-                return Ok(parts.into_iter().map(|part| (part, id, Step::Failed(error.clone()))).collect());
+                return Ok(parts
+                    .into_iter()
+                    .map(|part| (part, id, Step::Failed(error.clone())))
+                    .collect());
             }
         };
         let Some(outputs) = self.check_outputs(range, result).await else {
-            return Ok(parts.into_iter().map(|part| (part, id, Step::Alone)).collect());
+            return Ok(parts
+                .into_iter()
+                .map(|part| (part, id, Step::Alone))
+                .collect());
         };
 
         let mut outputs = outputs.into_iter();
         let mut storing = Vec::new();
         for part in parts {
             let own = outputs.by_ref().take(part.range.len()).collect();
-            storing.push(async move { self.store_result(&part, own).await.map(|step| (part, id, step)) }.boxed());
+            storing.push(
+                async move {
+                    self.store_result(&part, own)
+                        .await
+                        .map(|step| (part, id, step))
+                }
+                .boxed(),
+            );
         }
         try_join_all(storing).await
     }
 
     /// Stores and caches the result that a joined chunk would have had alone.
     async fn store_result(&self, part: &Part, outputs: Vec<DirEntry>) -> Result<Step, Error> {
-        let jobs = self.run.holds.active_remote().map_or(self.run.jobs, |remote| &remote.jobs);
+        let jobs = self
+            .run
+            .holds
+            .active_remote()
+            .map_or(self.run.jobs, |remote| &remote.jobs);
         let (result, hold) = jobs.write_held(store_paths(jobs, outputs).boxed()).await?;
         self.run.holds.insert(result, hold);
 
@@ -148,15 +189,29 @@ impl Stage<'_> {
             reuse.remember(None, input, Some(result)).await;
         }
         let entries = jobs.content.directory_links(result).boxed().await?;
-        Ok(Step::Done { entries, is_reused: false })
+        Ok(Step::Done {
+            entries,
+            is_reused: false,
+        })
     }
 
     /// The output for each of a task's entries, if its result has just these. That decides whether more chunks are joined.
-    pub(super) async fn check_outputs(&self, range: Range<usize>, result: Option<Cid>) -> Option<Vec<DirEntry>> {
+    pub(super) async fn check_outputs(
+        &self,
+        range: Range<usize>,
+        result: Option<Cid>,
+    ) -> Option<Vec<DirEntry>> {
         let joining = self.joining.as_ref()?;
-        let outputs = self.outputs(&self.input.entries()[range], result).boxed().await;
+        let outputs = self
+            .outputs(&self.input.entries()[range], result)
+            .boxed()
+            .await;
 
-        let finding = if outputs.is_some() { &joining.has_passed } else { &joining.has_failed };
+        let finding = if outputs.is_some() {
+            &joining.has_passed
+        } else {
+            &joining.has_failed
+        };
         finding.store(true, Ordering::Relaxed);
         outputs
     }
@@ -165,7 +220,15 @@ impl Stage<'_> {
         let mut found = HashMap::new();
         let mut folders = vec![(Vec::new(), result?)];
         while let Some((prefix, folder)) = folders.pop() {
-            for link in self.run.data().content.directory_links(folder).boxed().await.ok()? {
+            for link in self
+                .run
+                .data()
+                .content
+                .directory_links(folder)
+                .boxed()
+                .await
+                .ok()?
+            {
                 let mut name = [&prefix[..], &link.name[..]].concat();
                 if entries.iter().any(|entry| entry.name == name) {
                     found.insert(name.clone(), DirEntry { name, ..link });
@@ -179,6 +242,9 @@ impl Stage<'_> {
                 folders.push((name, link.cid));
             }
         }
-        entries.iter().map(|entry| found.remove(&entry.name)).collect()
+        entries
+            .iter()
+            .map(|entry| found.remove(&entry.name))
+            .collect()
     }
 }

@@ -65,7 +65,9 @@ pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
         Err(error) if continues && error.error_len().is_none() => &bytes[..error.valid_up_to()],
         _ => bytes,
     };
-    std::str::from_utf8(whole).ok().filter(|text| !text.contains('\0'))
+    std::str::from_utf8(whole)
+        .ok()
+        .filter(|text| !text.contains('\0'))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -83,32 +85,55 @@ struct Read {
 async fn read(Server { client, .. }: Server, args: Read) -> Result<Output, ToolError> {
     let found = location::find(&client, &args.path).await?;
     let file = &found.stat;
-    let size =
-        file.size.ok_or_else(|| ToolError::Refused("this is not a file; for a folder use list_folder".into()))?;
+    let size = file.size.ok_or_else(|| {
+        ToolError::Refused("this is not a file; for a folder use list_folder".into())
+    })?;
 
     let offset = args.offset.min(size);
-    let limit = args.limit.unwrap_or(DEFAULT_BYTES).clamp(MIN_BYTES, MAX_BYTES);
-    let bytes = client.cat(&file.cid, offset, Some(limit)).await?.bytes().await?;
+    let limit = args
+        .limit
+        .unwrap_or(DEFAULT_BYTES)
+        .clamp(MIN_BYTES, MAX_BYTES);
+    let bytes = client
+        .cat(&file.cid, offset, Some(limit))
+        .await?
+        .bytes()
+        .await?;
     let (key, value, length) = match text(&bytes, limit < size - offset) {
         Some(text) => ("text", text.to_owned(), text.len()),
         None => ("base64", BASE64.encode(&bytes), bytes.len()),
     };
     let end = offset + length as u64;
-    let answer = json!({"cid": file.cid, "size": size, key: value, "next": (end < size).then_some(end)});
+    let answer =
+        json!({"cid": file.cid, "size": size, key: value, "next": (end < size).then_some(end)});
     let mut output = Output::from(found.annotate(answer));
 
-    let may_show = key == "base64" && offset == 0 && args.limit.is_none() && size <= MAX_IMAGE_BYTES;
-    let image_type = infer::get(&bytes).map(|kind| kind.mime_type()).filter(|kind| IMAGE_TYPES.contains(kind));
+    let may_show =
+        key == "base64" && offset == 0 && args.limit.is_none() && size <= MAX_IMAGE_BYTES;
+    let image_type = infer::get(&bytes)
+        .map(|kind| kind.mime_type())
+        .filter(|kind| IMAGE_TYPES.contains(kind));
     if may_show && let Some(image_type) = image_type {
         output.content = Some(show_image(&client, &found, image_type).await?);
     }
     Ok(output)
 }
 
-async fn show_image(client: &Client, image: &Found, mime_type: &str) -> Result<Vec<ContentBlock>, ToolError> {
-    let bytes = client.cat(&image.stat.cid, 0, Some(MAX_IMAGE_BYTES)).await?.bytes().await?;
+async fn show_image(
+    client: &Client,
+    image: &Found,
+    mime_type: &str,
+) -> Result<Vec<ContentBlock>, ToolError> {
+    let bytes = client
+        .cat(&image.stat.cid, 0, Some(MAX_IMAGE_BYTES))
+        .await?
+        .bytes()
+        .await?;
     let caption = image.annotate(json!({"cid": image.stat.cid, "size": image.stat.size}));
-    Ok(vec![ContentBlock::text(caption.to_string()), ContentBlock::image(BASE64.encode(&bytes), mime_type)])
+    Ok(vec![
+        ContentBlock::text(caption.to_string()),
+        ContentBlock::image(BASE64.encode(&bytes), mime_type),
+    ])
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -131,7 +156,11 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
 }
 
 /// Fetches only the entries of the page; one that cannot be fetched has an `error`.
-pub(in crate::mcp) async fn entries(client: &Client, path: String, paging: &Paging) -> Result<Page, ToolError> {
+pub(in crate::mcp) async fn entries(
+    client: &Client,
+    path: String,
+    paging: &Paging,
+) -> Result<Page, ToolError> {
     let (mut page, mut listing) = (Page::new(paging)?, client.ls(&[path], false).await?);
     while let Some((_, link)) = listing.next().await?
         && page.push(json!({"name": link.name, "cid": link.hash}))
@@ -143,13 +172,19 @@ pub(in crate::mcp) async fn entries(client: &Client, path: String, paging: &Pagi
         }
         entry
     };
-    page.items = stream::iter(page.items).map(describe).buffered(PARALLEL_STATS).collect().await;
+    page.items = stream::iter(page.items)
+        .map(describe)
+        .buffered(PARALLEL_STATS)
+        .collect()
+        .await;
     Ok(page)
 }
 
 async fn stat(Server { client, .. }: Server, args: List) -> Answer {
     let target = location::find(&client, &args.path).await?;
-    let mut found: Value = client.get_json("/api/v2/meta", &[("arg", &target.stat.cid)]).await?;
+    let mut found: Value = client
+        .get_json("/api/v2/meta", &[("arg", &target.stat.cid)])
+        .await?;
     let page = Page::new(&args.paging)?.fill(take_list(&mut found, "records"));
     let mut answer = target.annotate(json!(target.stat));
     (answer["records"], answer["next"]) = (page.items.into(), page.next.into());
@@ -168,8 +203,15 @@ struct Search {
 async fn search(Server { client, .. }: Server, args: Search) -> Answer {
     let page = Page::new(&args.paging)?;
     let limit = page.needed().to_string();
-    let mut found: Value = client.get_json("/api/v2/meta/query", &[("q", &args.query), ("limit", &limit)]).await?;
-    let mut answer = page.fill(take_list(&mut found, "records")).answer("records");
+    let mut found: Value = client
+        .get_json(
+            "/api/v2/meta/query",
+            &[("q", &args.query), ("limit", &limit)],
+        )
+        .await?;
+    let mut answer = page
+        .fill(take_list(&mut found, "records"))
+        .answer("records");
     answer["hints"] = take_list(&mut found, "hints").into();
     Ok(answer)
 }
@@ -185,12 +227,25 @@ struct Add {
     name: Option<String>,
 }
 
-async fn add(Server { client, permissions }: Server, args: Add) -> Answer {
-    let mut options = AddOptions { pin_name: args.name, ..AddOptions::default() };
+async fn add(
+    Server {
+        client,
+        permissions,
+    }: Server,
+    args: Add,
+) -> Answer {
+    let mut options = AddOptions {
+        pin_name: args.name,
+        ..AddOptions::default()
+    };
     options.walk.recursive = true;
     let added = match (args.text, args.local_path) {
         (Some(text), None) => client.add_bytes(text.as_bytes(), &options).await?,
-        (None, Some(path)) => client.add(&permissions.folders.resolve(&path)?, &options, |_| ()).await?,
+        (None, Some(path)) => {
+            client
+                .add(&permissions.folders.resolve(&path)?, &options, |_| ())
+                .await?
+        }
         _ => return Err(ToolError::Refused("give either text or local_path".into())),
     };
     Ok(json!({"cid": added.cid, "uri": format!("ipfs://{}", added.cid), "files": added.files}))

@@ -21,14 +21,27 @@ pub(super) fn tools() -> Vec<Tool> {
 
 async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {
     let node: Value = client.get_json("/status", &[]).await?;
-    let keys = ["id", "agent_version", "role", "uptime", "peers", "blocks", "block_bytes"];
-    let node: Value = keys.into_iter().map(|key| (key, node[key].clone())).collect();
+    let keys = [
+        "id",
+        "agent_version",
+        "role",
+        "uptime",
+        "peers",
+        "blocks",
+        "block_bytes",
+    ];
+    let node: Value = keys
+        .into_iter()
+        .map(|key| (key, node[key].clone()))
+        .collect();
     if node["role"].is_null() {
         return Ok(json!({"node": node, "cluster": null}));
     }
     let mut cluster: Value = client.get_json("/api/v1/cluster/status", &[]).await?;
     let mut members = take_list(&mut cluster, "members");
-    members.iter_mut().for_each(|member| drop(take_list(member, "addresses")));
+    members
+        .iter_mut()
+        .for_each(|member| drop(take_list(member, "addresses")));
     let warnings = take_list(&mut cluster, "warnings");
     let page = Page::new(&paging)?.fill(members);
     let cluster = json!({

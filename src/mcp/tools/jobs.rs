@@ -51,7 +51,14 @@ struct List {
 
 async fn list(Server { client, .. }: Server, args: List) -> Answer {
     let limit = args.paging.limit().to_string();
-    Ok(client.get_json("/api/v1/jobs", &args.paging.query(&limit, &[("state", args.state.as_deref())])).await?)
+    Ok(client
+        .get_json(
+            "/api/v1/jobs",
+            &args
+                .paging
+                .query(&limit, &[("state", args.state.as_deref())]),
+        )
+        .await?)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -66,7 +73,12 @@ struct Status {
 
 async fn status(Server { client, .. }: Server, args: Status) -> Answer {
     let wait_ms = (args.wait_seconds.min(MAX_WAIT_SECONDS) * 1000).to_string();
-    Ok(client.get_json("/api/v1/jobs/status", &[("id", &args.id), ("wait_ms", &wait_ms)]).await?)
+    Ok(client
+        .get_json(
+            "/api/v1/jobs/status",
+            &[("id", &args.id), ("wait_ms", &wait_ms)],
+        )
+        .await?)
 }
 
 #[derive(Deserialize, Serialize, JsonSchema)]
@@ -114,5 +126,9 @@ struct Cancel {
 }
 
 async fn cancel(Server { client, .. }: Server, args: Cancel) -> Answer {
-    Ok(client.call_kubo("/api/v1/jobs/cancel", &[("id", &args.id)]).await?.json().await?)
+    Ok(client
+        .call_kubo("/api/v1/jobs/cancel", &[("id", &args.id)])
+        .await?
+        .json()
+        .await?)
 }

@@ -32,7 +32,10 @@ struct Output {
 
 impl From<Value> for Output {
     fn from(answer: Value) -> Output {
-        Output { answer, content: None }
+        Output {
+            answer,
+            content: None,
+        }
     }
 }
 
@@ -49,25 +52,48 @@ struct Tool {
     run: Box<dyn Fn(Server, Value) -> serde_json::Result<Running> + Send + Sync>,
 }
 
-static TOOLS: LazyLock<Vec<Tool>> =
-    LazyLock::new(|| [content::tools(), pins::tools(), health::tools(), jobs::tools()].into_iter().flatten().collect());
+static TOOLS: LazyLock<Vec<Tool>> = LazyLock::new(|| {
+    [
+        content::tools(),
+        pins::tools(),
+        health::tools(),
+        jobs::tools(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+});
 
 impl Tool {
-    fn new<A, F, R>(name: &'static str, effect: Effect, run: fn(Server, A) -> F, description: &'static str) -> Tool
+    fn new<A, F, R>(
+        name: &'static str,
+        effect: Effect,
+        run: fn(Server, A) -> F,
+        description: &'static str,
+    ) -> Tool
     where
         A: DeserializeOwned + JsonSchema + 'static,
         F: Future<Output = Result<R, ToolError>> + Send + 'static,
         R: Into<Output> + 'static,
     {
-        let hints = ToolAnnotations::new().read_only(effect == Effect::Reads).destructive(effect == Effect::Removes);
-        let mut definition =
-            model::Tool::new(name, description, JsonObject::new()).with_input_schema::<A>().annotate(hints);
+        let hints = ToolAnnotations::new()
+            .read_only(effect == Effect::Reads)
+            .destructive(effect == Effect::Removes);
+        let mut definition = model::Tool::new(name, description, JsonObject::new())
+            .with_input_schema::<A>()
+            .annotate(hints);
         schema::make_portable(Arc::make_mut(&mut definition.input_schema));
 
         let start = move |server: Server, arguments: Value| -> serde_json::Result<Running> {
-            Ok(run(server, serde_json::from_value(arguments)?).map_ok(Into::<Output>::into).boxed())
+            Ok(run(server, serde_json::from_value(arguments)?)
+                .map_ok(Into::<Output>::into)
+                .boxed())
         };
-        Tool { definition, effect, run: Box::new(start) }
+        Tool {
+            definition,
+            effect,
+            run: Box::new(start),
+        }
     }
 
     /// Declares the keys of the answer.
@@ -80,17 +106,26 @@ impl Tool {
         self.effect == Effect::Reads || permissions.write
     }
 
-    async fn answer(&self, service: &Service, mut arguments: JsonObject) -> Result<CallToolResult, ToolError> {
+    async fn answer(
+        &self,
+        service: &Service,
+        mut arguments: JsonObject,
+    ) -> Result<CallToolResult, ToolError> {
         if !self.is_allowed(&service.permissions) {
             return Err(ToolError::Refused(
                 "this server only reads; the tool needs 'ipfs-kit mcp --allow-write'".into(),
             ));
         }
 
-        let server = Server { client: service.client().await?, permissions: service.permissions.clone() };
+        let server = Server {
+            client: service.client().await?,
+            permissions: service.permissions.clone(),
+        };
         schema::normalize_integers(&mut arguments);
         let running = (self.run)(server, Value::Object(arguments));
-        let output = running.map_err(|error| ToolError::Refused(format!("wrong arguments: {error}")))?.await?;
+        let output = running
+            .map_err(|error| ToolError::Refused(format!("wrong arguments: {error}")))?
+            .await?;
 
         let mut result = CallToolResult::structured(page::bounded(output.answer)?);
         if let Some(content) = output.content {
@@ -101,15 +136,28 @@ impl Tool {
 }
 
 pub(super) fn offered(permissions: &Permissions) -> Vec<model::Tool> {
-    TOOLS.iter().filter(|tool| tool.is_allowed(permissions)).map(|tool| tool.definition.clone()).collect()
+    TOOLS
+        .iter()
+        .filter(|tool| tool.is_allowed(permissions))
+        .map(|tool| tool.definition.clone())
+        .collect()
 }
 
 /// A tool's failure is a result, so that the assistant reads it and can correct its call.
-pub(super) async fn call(service: &Service, name: &str, arguments: JsonObject) -> Result<CallToolResult, ErrorData> {
+pub(super) async fn call(
+    service: &Service,
+    name: &str,
+    arguments: JsonObject,
+) -> Result<CallToolResult, ErrorData> {
     let tool = TOOLS.iter().find(|tool| tool.definition.name == name);
-    let tool = tool.ok_or_else(|| ErrorData::invalid_params(format!("there is no tool '{name:.100}'"), None))?;
+    let tool = tool.ok_or_else(|| {
+        ErrorData::invalid_params(format!("there is no tool '{name:.100}'"), None)
+    })?;
     Ok(match tool.answer(service, arguments).await {
         Ok(result) => result,
-        Err(error) => CallToolResult::error(vec![ContentBlock::text(format!("{:.2000}", error.to_string()))]),
+        Err(error) => CallToolResult::error(vec![ContentBlock::text(format!(
+            "{:.2000}",
+            error.to_string()
+        ))]),
     })
 }

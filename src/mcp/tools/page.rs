@@ -32,7 +32,11 @@ impl Paging {
         filters: &[(&'static str, Option<&'a str>)],
     ) -> Vec<(&'static str, &'a str)> {
         let paging = [("limit", Some(limit)), ("after", self.cursor.as_deref())];
-        paging.iter().chain(filters).filter_map(|(name, value)| Some((*name, (*value)?))).collect()
+        paging
+            .iter()
+            .chain(filters)
+            .filter_map(|(name, value)| Some((*name, (*value)?)))
+            .collect()
     }
 }
 
@@ -50,9 +54,14 @@ pub struct Page {
 impl Page {
     pub(super) fn new(paging: &Paging) -> Result<Page, ToolError> {
         let start = paging.cursor.as_deref().map_or(Ok(0), str::parse::<u32>);
-        let start =
-            start.map_err(|_| ToolError::Refused("the cursor is not `next` of an earlier answer".into()))? as usize;
-        Ok(Page { start, end: start + paging.limit(), ..Page::default() })
+        let start = start.map_err(|_| {
+            ToolError::Refused("the cursor is not `next` of an earlier answer".into())
+        })? as usize;
+        Ok(Page {
+            start,
+            end: start + paging.limit(),
+            ..Page::default()
+        })
     }
 
     /// How many items of the list fill the page and show whether another follows.
@@ -94,7 +103,9 @@ pub fn take_list(reply: &mut Value, key: &str) -> Vec<Value> {
 
 pub(super) fn bounded(answer: Value) -> Answer {
     if answer.to_string().len() > MAX_ANSWER_BYTES {
-        return Err(ToolError::Refused("the answer would have more than 256 KiB; ask with a smaller limit".into()));
+        return Err(ToolError::Refused(
+            "the answer would have more than 256 KiB; ask with a smaller limit".into(),
+        ));
     }
     Ok(answer)
 }

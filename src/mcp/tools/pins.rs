@@ -54,16 +54,30 @@ struct List {
 
 async fn list(Server { client, .. }: Server, args: List) -> Answer {
     if !args.cluster {
-        return Ok(of_node(&client, args.name, &args.paging).await?.answer("pins"));
+        return Ok(of_node(&client, args.name, &args.paging)
+            .await?
+            .answer("pins"));
     }
-    let (limit, name) = (args.paging.limit().to_string(), args.name.map(|name| name + "*"));
+    let (limit, name) = (
+        args.paging.limit().to_string(),
+        args.name.map(|name| name + "*"),
+    );
     let query = args.paging.query(&limit, &[("name", name.as_deref())]);
     let mut page: Value = client.get_json("/api/v2/cluster/pins", &query).await?;
     Ok(json!({"pins": take_list(&mut page, "pins"), "next": page["next"]}))
 }
 
-pub(in crate::mcp) async fn of_node(client: &Client, name: Option<String>, paging: &Paging) -> Result<Page, ToolError> {
-    let query = PinQuery { kind: "recursive".into(), paths: Vec::new(), names: true, name };
+pub(in crate::mcp) async fn of_node(
+    client: &Client,
+    name: Option<String>,
+    paging: &Paging,
+) -> Result<Page, ToolError> {
+    let query = PinQuery {
+        kind: "recursive".into(),
+        paths: Vec::new(),
+        names: true,
+        name,
+    };
     let (mut page, mut pins) = (Page::new(paging)?, client.pins(&query).await?);
     while let Some(pin) = pins.next::<Value>().await?
         && page.push(json!({"cid": pin["Cid"], "name": pin["Name"]}))
@@ -88,9 +102,16 @@ async fn pin(Server { client, .. }: Server, args: Pin) -> Answer {
     let cids = [found.stat.cid.clone()];
 
     if args.cluster {
-        client.post_json::<Value>("/api/v2/cluster/pins", &json!({"cids": cids, "name": args.name})).await?;
+        client
+            .post_json::<Value>(
+                "/api/v2/cluster/pins",
+                &json!({"cids": cids, "name": args.name}),
+            )
+            .await?;
     } else {
-        client.pin(&cids, true, args.name.as_deref(), |_, _| ()).await?;
+        client
+            .pin(&cids, true, args.name.as_deref(), |_, _| ())
+            .await?;
     }
     Ok(found.annotate(json!({"cid": cids[0]})))
 }
@@ -108,7 +129,9 @@ struct Unpin {
 async fn unpin(Server { client, .. }: Server, args: Unpin) -> Answer {
     let cids = [args.cid];
     if args.cluster {
-        client.post_json::<Value>("/api/v2/cluster/pins/rm", &json!({"cids": cids})).await?;
+        client
+            .post_json::<Value>("/api/v2/cluster/pins/rm", &json!({"cids": cids}))
+            .await?;
     } else {
         client.unpin(&cids, true).await?;
     }

@@ -14,7 +14,10 @@ pub(super) fn make_portable(schema: &mut JsonObject) {
         "additionalProperties" => !value.is_boolean(),
         _ => true,
     });
-    schema.values_mut().filter_map(Value::as_object_mut).for_each(make_portable);
+    schema
+        .values_mut()
+        .filter_map(Value::as_object_mut)
+        .for_each(make_portable);
 }
 
 /// The schema of an answer. It permits further keys, which a newer daemon may send.
@@ -23,13 +26,19 @@ pub(super) fn of_answer(keys: Keys) -> JsonObject {
         Some(kind) => (*key, json!({"type": [kind, "null"]})),
         None => (*key, json!({"type": kind})),
     });
-    JsonObject::from_iter([("type".to_owned(), json!("object")), ("properties".to_owned(), properties.collect())])
+    JsonObject::from_iter([
+        ("type".to_owned(), json!("object")),
+        ("properties".to_owned(), properties.collect()),
+    ])
 }
 
 /// Turns `20.0` into `20`: both are integers in JSON Schema, but not for serde.
 pub(super) fn normalize_integers(arguments: &mut JsonObject) {
     for value in arguments.values_mut().filter(|value| value.is_f64()) {
-        if let Some(number) = value.as_f64().filter(|number| *number >= 0.0 && number.fract() == 0.0) {
+        if let Some(number) = value
+            .as_f64()
+            .filter(|number| *number >= 0.0 && number.fract() == 0.0)
+        {
             *value = json!(number as u64);
         }
     }

@@ -73,7 +73,13 @@ pub struct Columns {
 
 impl Columns {
     pub fn new(options: Options, separator: u8) -> Self {
-        Columns { options, separator, properties: HashMap::new(), sizes: Tally::default(), numbers: Tally::default() }
+        Columns {
+            options,
+            separator,
+            properties: HashMap::new(),
+            sizes: Tally::default(),
+            numbers: Tally::default(),
+        }
     }
 
     pub fn observe(&mut self, row: &Row) {
@@ -85,11 +91,14 @@ impl Columns {
                     self.numbers.count(&readings);
                 }
                 (Key::Property(name), Cell::Untyped(text) | Cell::Text(text))
-                    if self.properties.len() < MAX_COLUMNS || self.properties.contains_key(name) =>
+                    if self.properties.len() < MAX_COLUMNS
+                        || self.properties.contains_key(name) =>
                 {
                     let column = self.properties.entry(name.clone()).or_default();
                     column.values += 1;
-                    column.dates.count(&dates::readings(text, self.options.year));
+                    column
+                        .dates
+                        .count(&dates::readings(text, self.options.year));
                     if matches!(cell, Cell::Untyped(_)) {
                         let readings = numbers::property_readings(text);
                         column.numbers.count(&readings);
@@ -109,10 +118,20 @@ impl Columns {
             return Ok(None);
         }
         // Bytes have no fractions, so the mark in `1.024` groups digits.
-        let comma = !is_typed && self.options.decimal_comma.or(self.sizes.is_second()).unwrap_or(text.contains('.'));
-        let plain = only(numbers::readings(&text)).unwrap_or_else(|both| Some(both[usize::from(comma)].clone()));
-        let size = text.parse().ok().or_else(|| numbers::whole(&plain?)?.try_into().ok());
-        size.map(Some).ok_or_else(|| format!("the size '{text}' is no number of bytes"))
+        let comma = !is_typed
+            && self
+                .options
+                .decimal_comma
+                .or(self.sizes.is_second())
+                .unwrap_or(text.contains('.'));
+        let plain = only(numbers::readings(&text))
+            .unwrap_or_else(|both| Some(both[usize::from(comma)].clone()));
+        let size = text
+            .parse()
+            .ok()
+            .or_else(|| numbers::whole(&plain?)?.try_into().ok());
+        size.map(Some)
+            .ok_or_else(|| format!("the size '{text}' is no number of bytes"))
     }
 
     /// The value of the property `name`.
@@ -120,8 +139,12 @@ impl Columns {
         let column = self.properties.get(name).copied().unwrap_or_default();
         let value = match cell {
             Cell::Flag(flag) => Property::Flag(flag),
-            Cell::Number(text) => numbers::whole(&text).map_or(Property::Text(text), Property::Number),
-            Cell::Text(text) => Property::Text(self.date(name, &column, &text, notes).unwrap_or(text)),
+            Cell::Number(text) => {
+                numbers::whole(&text).map_or(Property::Text(text), Property::Number)
+            }
+            Cell::Text(text) => {
+                Property::Text(self.date(name, &column, &text, notes).unwrap_or(text))
+            }
             Cell::Untyped(text) => match self.date(name, &column, &text, notes) {
                 Some(date) => Property::Text(date),
                 None => property(&self.number(name, &column, &text, notes).unwrap_or(text)),
@@ -130,7 +153,9 @@ impl Columns {
         };
         if matches!(value, Property::Number(number) if dates::is_serial(name, number)) {
             let remedy = "if it is a date, save it as 2026-12-31 (in pandas: date_format='iso')";
-            notes.add("serial", name, || format!("{value} is stored as a number; {remedy}"));
+            notes.add("serial", name, || {
+                format!("{value} is stored as a number; {remedy}")
+            });
         }
         value
     }
@@ -145,30 +170,45 @@ impl Columns {
             (Err(both), Some(month_first)) => both[usize::from(month_first)].clone(),
             (Err([first, second]), None) => {
                 let remedy = "choose with --dates day-first or --dates month-first";
-                notes.add("order", name, || format!("'{text}' may be {first} or {second}, and stays a text; {remedy}"));
+                notes.add("order", name, || {
+                    format!("'{text}' may be {first} or {second}, and stays a text; {remedy}")
+                });
                 return None;
             }
             (Ok(None), _) => {
-                notes.add("no date", name, || format!("'{text}' is no date, so comparisons with days do not find it"));
+                notes.add("no date", name, || {
+                    format!("'{text}' is no date, so comparisons with days do not find it")
+                });
                 return None;
             }
         };
         if date.get(..4).is_some_and(|year| !text.contains(year)) {
-            notes.add("century", name, || format!("'{text}' names no century, and is read as {date}"));
+            notes.add("century", name, || {
+                format!("'{text}' names no century, and is read as {date}")
+            });
         }
         Some(date)
     }
 
     fn number(&self, name: &str, column: &Column, text: &str, notes: &mut Notes) -> Option<String> {
         let is_numeric = column.mostly(column.numbers);
-        let readings = if is_numeric { numbers::property_readings(text) } else { [None, None] };
-        let number = match (only(readings), self.options.decimal_comma.or(column.numbers.is_second())) {
+        let readings = if is_numeric {
+            numbers::property_readings(text)
+        } else {
+            [None, None]
+        };
+        let number = match (
+            only(readings),
+            self.options.decimal_comma.or(column.numbers.is_second()),
+        ) {
             (Ok(Some(number)), _) => number,
             (Err(both), Some(comma)) => both[usize::from(comma)].clone(),
             (Err(both), None) => return Some(self.guess(name, text, &both, notes)),
             (Ok(None), _) => {
                 if is_numeric || numbers::has_unit(text) {
-                    notes.add("no number", name, || format!("'{text}' is stored as a text, so < and > do not find it"));
+                    notes.add("no number", name, || {
+                        format!("'{text}' is stored as a text, so < and > do not find it")
+                    });
                 }
                 return None;
             }
@@ -181,12 +221,18 @@ impl Columns {
 
     /// Chooses a reading by the rest of the file. Spreadsheets that write decimal commas put none between cells.
     fn guess(&self, name: &str, text: &str, both: &[String; 2], notes: &mut Notes) -> String {
-        let by_others = if self.separator == b',' { Some(false) } else { self.numbers.is_second() };
+        let by_others = if self.separator == b',' {
+            Some(false)
+        } else {
+            self.numbers.is_second()
+        };
         let comma = by_others.unwrap_or(self.separator == b';' && text.contains(','));
         let (number, other) = (&both[usize::from(comma)], &both[usize::from(!comma)]);
         if number != text || by_others.is_none() || self.numbers.needed[1] {
             let mark = if comma { "point" } else { "comma" };
-            notes.add("mark", name, || format!("'{text}' is read as {number}; with --decimal {mark} it is {other}"));
+            notes.add("mark", name, || {
+                format!("'{text}' is read as {number}; with --decimal {mark} it is {other}")
+            });
         }
         number.clone()
     }

@@ -5,8 +5,17 @@ use jiff::civil::{Date, Time};
 use super::columns::Readings;
 
 /// Spellings with one meaning. `%d.%m.%y` is missing, because version numbers look like it.
-const CLEAR: [&str; 9] =
-    ["%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d-%b-%Y", "%d-%b-%y", "%d %b %Y", "%d %B %Y", "%b %d, %Y", "%B %d, %Y"];
+const CLEAR: [&str; 9] = [
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%d.%m.%Y",
+    "%d-%b-%Y",
+    "%d-%b-%y",
+    "%d %b %Y",
+    "%d %B %Y",
+    "%b %d, %Y",
+    "%B %d, %Y",
+];
 const DAY_FIRST: [&str; 3] = ["%d/%m/%Y", "%d/%m/%y", "%d-%m-%Y"];
 const MONTH_FIRST: [&str; 3] = ["%m/%d/%Y", "%m/%d/%y", "%m-%d-%Y"];
 const TIMES: [&str; 4] = ["%H:%M", "%H:%M:%S%.f", "%I:%M %p", "%I:%M:%S %p"];
@@ -17,11 +26,19 @@ const YEARS_AHEAD: i16 = 20;
 pub fn readings(text: &str, this_year: i16) -> Readings {
     let count = |wanted: fn(&u8) -> bool| text.bytes().filter(wanted).count();
     // Most texts are ruled out here, at a fraction of the cost.
-    if text.len() > 40 || count(u8::is_ascii_digit) < 3 || count(|byte| b"-/. ".contains(byte)) < 2 {
+    if text.len() > 40 || count(u8::is_ascii_digit) < 3 || count(|byte| b"-/. ".contains(byte)) < 2
+    {
         return [None, None];
     }
-    let read = |spellings: &[&str]| spellings.iter().find_map(|spelling| iso(text, spelling, this_year));
-    let is_iso = || text.get(..10).is_some_and(|day| day.parse::<Date>().is_ok());
+    let read = |spellings: &[&str]| {
+        spellings
+            .iter()
+            .find_map(|spelling| iso(text, spelling, this_year))
+    };
+    let is_iso = || {
+        text.get(..10)
+            .is_some_and(|day| day.parse::<Date>().is_ok())
+    };
     match read(&CLEAR).or_else(|| is_iso().then(|| text.to_owned())) {
         Some(date) => [Some(date.clone()), Some(date)],
         None => [read(&DAY_FIRST), read(&MONTH_FIRST)],
@@ -34,21 +51,41 @@ fn iso(text: &str, spelling: &str, this_year: i16) -> Option<String> {
         Some(colon) => text.split_at(text[..colon].rfind(' ')?),
         None => (text, ""),
     };
-    let mut date = Date::strptime(spelling, day).ok().filter(|date| date.year() >= 1000)?;
+    let mut date = Date::strptime(spelling, day)
+        .ok()
+        .filter(|date| date.year() >= 1000)?;
     if spelling.ends_with("%y") {
         let latest = this_year + YEARS_AHEAD;
-        date = Date::new(latest - (latest - date.year()).rem_euclid(100), date.month(), date.day()).ok()?;
+        date = Date::new(
+            latest - (latest - date.year()).rem_euclid(100),
+            date.month(),
+            date.day(),
+        )
+        .ok()?;
     }
     if time.is_empty() {
         return Some(date.to_string());
     }
-    let time = TIMES.iter().find_map(|spelling| Time::strptime(spelling, time.trim()).ok())?;
+    let time = TIMES
+        .iter()
+        .find_map(|spelling| Time::strptime(spelling, time.trim()).ok())?;
     Some(date.to_datetime(time).to_string())
 }
 
 /// Whether a number in this column is likely a date: a spreadsheet's serial number, or pandas' milliseconds since 1970.
 pub fn is_serial(column: &str, number: i64) -> bool {
-    const NAMES: [&str; 8] = ["date", "day", "_at", "published", "created", "modified", "updated", "due"];
+    const NAMES: [&str; 8] = [
+        "date",
+        "day",
+        "_at",
+        "published",
+        "created",
+        "modified",
+        "updated",
+        "due",
+    ];
     matches!(number, 20_000..60_000 | 100_000_000_000..4_000_000_000_000)
-        && NAMES.iter().any(|name| column.to_lowercase().ends_with(name))
+        && NAMES
+            .iter()
+            .any(|name| column.to_lowercase().ends_with(name))
 }

@@ -12,7 +12,8 @@ const INNER: &str = "|";
 
 /// Whether a spreadsheet may take the text for a formula. Japanese ones accept the signs in full width.
 pub fn is_formula(text: &str) -> bool {
-    text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+    text.trim_start()
+        .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
 fn needs_mark(text: &str, is_property: bool) -> bool {
@@ -28,29 +29,61 @@ fn needs_mark(text: &str, is_property: bool) -> bool {
         _ if !matches!(property(text), Property::Text(_)) => true,
         // A plain decimal is a number to spreadsheets too, also a negative one.
         Some(number) => number != text,
-        None => is_formula(text) || dates::readings(text, 2000).iter().flatten().any(|date| date != text),
+        None => {
+            is_formula(text)
+                || dates::readings(text, 2000)
+                    .iter()
+                    .flatten()
+                    .any(|date| date != text)
+        }
     }
 }
 
 /// The cell for a text.
 pub fn marked(text: &str, is_property: bool) -> String {
-    if needs_mark(text, is_property) { format!("{MARK}{text}") } else { text.into() }
+    if needs_mark(text, is_property) {
+        format!("{MARK}{text}")
+    } else {
+        text.into()
+    }
 }
 
 /// The text of a marked cell. Outside an export only a formula counts as marked, so `'90` keeps its apostrophe.
 pub fn unmarked(cell: &str, is_property: bool, exported: bool) -> Option<&str> {
-    cell.strip_prefix(MARK).filter(|text| if exported { needs_mark(text, is_property) } else { is_formula(text) })
+    cell.strip_prefix(MARK).filter(|text| {
+        if exported {
+            needs_mark(text, is_property)
+        } else {
+            is_formula(text)
+        }
+    })
 }
 
 /// The items of `a|b`, of `["a", "b"]`, or of a list as Python and NumPy print it.
 pub fn split(text: &str) -> Vec<String> {
-    let listed = || json::list(text).or_else(|| json::list(&text.replace("' '", "', '").replace("'\n '", "', '")));
-    let separated = || text.split(INNER).map(str::trim).filter(|item| !item.is_empty()).map(Into::into).collect();
-    text.starts_with('[').then(listed).flatten().unwrap_or_else(separated)
+    let listed = || {
+        json::list(text)
+            .or_else(|| json::list(&text.replace("' '", "', '").replace("'\n '", "', '")))
+    };
+    let separated = || {
+        text.split(INNER)
+            .map(str::trim)
+            .filter(|item| !item.is_empty())
+            .map(Into::into)
+            .collect()
+    };
+    text.starts_with('[')
+        .then(listed)
+        .flatten()
+        .unwrap_or_else(separated)
 }
 
 /// The reverse of [`split`]: `a|b` where that is unambiguous, else JSON.
 pub fn join(items: &[String]) -> String {
     let plain = items.join(INNER);
-    if split(&plain) == items { plain } else { serde_json::Value::from(items).to_string() }
+    if split(&plain) == items {
+        plain
+    } else {
+        serde_json::Value::from(items).to_string()
+    }
 }

@@ -49,7 +49,10 @@ impl<'de> Deserialize<'de> for Members<'de> {
 
 impl<'a> Members<'a> {
     fn get(&self, name: &str) -> Option<&'a str> {
-        self.0.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.get())
+        self.0
+            .iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.get())
     }
 }
 
@@ -58,23 +61,39 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, String> {
 }
 
 fn check_name(name: &str) -> Result<(), String> {
-    if name.len() > MAX_NAME_BYTES { Err(format!("a key of {} bytes is too long", name.len())) } else { Ok(()) }
+    if name.len() > MAX_NAME_BYTES {
+        Err(format!("a key of {} bytes is too long", name.len()))
+    } else {
+        Ok(())
+    }
 }
 
 pub fn rows<'a>(input: impl BufRead + 'a) -> Rows<'a> {
     let (mut objects, mut place) = (Objects::new(input), Place { line: 0, record: 0 });
     let mut rows_of = move |line: u64, json: &str| {
-        let records = records(json).map_or_else(|why| vec![Err(why)], |all| all.into_iter().map(cells).collect());
+        let records = records(json).map_or_else(
+            |why| vec![Err(why)],
+            |all| all.into_iter().map(cells).collect(),
+        );
         let row = |cells: Result<Cells, String>| {
-            place = Place { line, record: if place.line == line { place.record + 1 } else { 1 } };
-            cells.map(|cells| Row::new(place, cells)).map_err(|why| format!("{place}: {why}"))
+            place = Place {
+                line,
+                record: if place.line == line {
+                    place.record + 1
+                } else {
+                    1
+                },
+            };
+            cells
+                .map(|cells| Row::new(place, cells))
+                .map_err(|why| format!("{place}: {why}"))
         };
         records.into_iter().map(row).collect()
     };
     let objects = std::iter::from_fn(move || objects.next_object().transpose());
-    Box::new(
-        objects.flat_map(move |object| object.map_or_else(|why| vec![Err(why)], |(line, json)| rows_of(line, &json))),
-    )
+    Box::new(objects.flat_map(move |object| {
+        object.map_or_else(|why| vec![Err(why)], |(line, json)| rows_of(line, &json))
+    }))
 }
 
 /// The records in an object: itself, its list `records`, or the rows of pandas' `{"cid": {"0": …}, "name": {"0": …}}`.
@@ -103,7 +122,10 @@ fn records(json: &str) -> Result<Vec<Members<'_>>, String> {
 
 fn cells(record: Members<'_>) -> Result<Cells, String> {
     let mut out = Vec::with_capacity(record.0.len());
-    record.0.into_iter().try_for_each(|(name, value)| flatten(name, value.get(), 0, &mut out))?;
+    record
+        .0
+        .into_iter()
+        .try_for_each(|(name, value)| flatten(name, value.get(), 0, &mut out))?;
     Ok(out)
 }
 
@@ -111,7 +133,9 @@ fn cells(record: Members<'_>) -> Result<Cells, String> {
 fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<(), String> {
     check_name(&name)?;
     if depth > MAX_DEPTH {
-        return Err(format!("'{name}' is nested more than {MAX_DEPTH} levels deep"));
+        return Err(format!(
+            "'{name}' is nested more than {MAX_DEPTH} levels deep"
+        ));
     }
     let members = if json.starts_with('{') {
         let object: Members<'_> = parse(json)?;
@@ -126,7 +150,11 @@ fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<()
         out.extend((!items.is_empty()).then_some((name, Cell::List(items))));
         return Ok(());
     } else {
-        parse::<Vec<&RawValue>>(json)?.into_iter().enumerate().map(|(at, item)| (at.to_string(), item)).collect()
+        parse::<Vec<&RawValue>>(json)?
+            .into_iter()
+            .enumerate()
+            .map(|(at, item)| (at.to_string(), item))
+            .collect()
     };
     if Part::named(&name).is_some_and(|part| !matches!(part, Part::Author | Part::Time)) {
         return Err(format!("'{name}' cannot hold objects"));

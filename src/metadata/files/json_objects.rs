@@ -32,7 +32,12 @@ pub fn as_json(text: &str) -> Option<String> {
 
 impl<R: BufRead> Objects<R> {
     pub fn new(input: R) -> Self {
-        Objects { bytes: input.bytes(), line: 1, previous: 0, in_array: false }
+        Objects {
+            bytes: input.bytes(),
+            line: 1,
+            previous: 0,
+            in_array: false,
+        }
     }
 
     /// The next object, and the line in which it begins.
@@ -50,17 +55,30 @@ impl<R: BufRead> Objects<R> {
                 // The last three are a byte order mark.
                 (Some(b' ' | b'\t' | b'\r' | b'\n' | b',' | 0xef | 0xbb | 0xbf), _) => {}
                 (None, false) => return Ok(None),
-                (None, true) => return Err(format!("line {line}: the array has no ']'; the file may be cut off")),
+                (None, true) => {
+                    return Err(format!(
+                        "line {line}: the array has no ']'; the file may be cut off"
+                    ));
+                }
                 (Some(other), _) => {
                     let found = other.escape_ascii();
-                    return Err(format!("line {line}: a record begins with '{{', not with '{found}'"));
+                    return Err(format!(
+                        "line {line}: a record begins with '{{', not with '{found}'"
+                    ));
                 }
             }
         }
     }
 
     fn byte(&mut self) -> Result<Option<u8>, String> {
-        let Some(byte) = self.bytes.next().transpose().map_err(|error| error.to_string())? else { return Ok(None) };
+        let Some(byte) = self
+            .bytes
+            .next()
+            .transpose()
+            .map_err(|error| error.to_string())?
+        else {
+            return Ok(None);
+        };
         self.line += u64::from(byte == b'\r' || (byte == b'\n' && self.previous != b'\r'));
         self.previous = byte;
         Ok(Some(byte))
@@ -71,7 +89,8 @@ impl<R: BufRead> Objects<R> {
         if out.len() >= MAX_OBJECT_BYTES {
             return Err("the object does not end within 64 MiB; write one record a line".into());
         }
-        self.byte()?.ok_or_else(|| "a bracket or quote is not closed; the file may be cut off".into())
+        self.byte()?
+            .ok_or_else(|| "a bracket or quote is not closed; the file may be cut off".into())
     }
 
     /// The value that the bracket `first` opens.
@@ -90,7 +109,9 @@ impl<R: BufRead> Objects<R> {
             }
             out.push(byte);
             if byte.is_ascii_alphabetic()
-                && let Some((word, json)) = PYTHON.iter().find(|(word, _)| out.ends_with(word.as_bytes()))
+                && let Some((word, json)) = PYTHON
+                    .iter()
+                    .find(|(word, _)| out.ends_with(word.as_bytes()))
             {
                 out.truncate(out.len() - word.len());
                 out.extend(json.bytes());

@@ -69,14 +69,25 @@ impl<'a> Import<'a> {
     /// Makes the first pass. A table with a bad row is refused here; JSON yields the records before the bad one.
     pub fn open(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
         let head = input.fill_buf().map_err(|error| error.to_string())?;
-        if [&b"PK\x03\x04"[..], b"\xd0\xcf\x11\xe0", b"PAR1\x15", b"\x1f\x8b"]
-            .iter()
-            .any(|magic| head.starts_with(magic))
+        if [
+            &b"PK\x03\x04"[..],
+            b"\xd0\xcf\x11\xe0",
+            b"PAR1\x15",
+            b"\x1f\x8b",
+        ]
+        .iter()
+        .any(|magic| head.starts_with(magic))
         {
-            return Err("it is a workbook, an archive or a Parquet file; save it as CSV or JSON".into());
+            return Err(
+                "it is a workbook, an archive or a Parquet file; save it as CSV or JSON".into(),
+            );
         }
         let is_utf16 = Encoding::for_bom(head).is_some_and(|(encoding, _)| encoding != UTF_8);
-        let looks_like_table = || decoded(head).trim_start().starts_with(|c| c != '{' && c != '[');
+        let looks_like_table = || {
+            decoded(head)
+                .trim_start()
+                .starts_with(|c| c != '{' && c != '[')
+        };
         match (options.table.unwrap_or_else(looks_like_table), is_utf16) {
             (true, _) => Self::of_table(&Table::find(&read_text(input)?)?, options),
             (false, true) => Self::of_json(Cursor::new(read_text(input)?), options),
@@ -87,18 +98,26 @@ impl<'a> Import<'a> {
     fn of_json(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
         let import = Self::survey(json::rows(&mut input), Columns::new(options, b','));
         input.rewind().map_err(|error| error.to_string())?;
-        Ok(Import { rows: Some(json::rows(input)), ..import })
+        Ok(Import {
+            rows: Some(json::rows(input)),
+            ..import
+        })
     }
 
     fn of_table(table: &Table, options: Options) -> Result<Self, String> {
         let mut import = Self::survey(table.rows(), Columns::new(options, table.separator));
         if let Some(line) = table.header_below_title {
-            import.notes.add("title", "", || format!("line {line} names the columns; the lines above it are skipped"));
+            import.notes.add("title", "", || {
+                format!("line {line} names the columns; the lines above it are skipped")
+            });
         }
         import.rows = Some(table.rows());
         import.try_for_each(|record| record.map(drop))?;
         import.notes.close();
-        Ok(Import { rows: Some(table.rows()), ..import })
+        Ok(Import {
+            rows: Some(table.rows()),
+            ..import
+        })
     }
 
     fn survey(rows: Rows<'_>, mut columns: Columns) -> Self {
@@ -108,8 +127,19 @@ impl<'a> Import<'a> {
             hashes.extend(row.cid().ok().as_ref().map(hash));
         }
         hashes.sort_unstable();
-        let repeated = hashes.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
-        Import { rows: None, columns, repeated, merged: BTreeMap::new(), error: None, notes: Notes::default() }
+        let repeated = hashes
+            .windows(2)
+            .filter(|pair| pair[0] == pair[1])
+            .map(|pair| pair[0])
+            .collect();
+        Import {
+            rows: None,
+            columns,
+            repeated,
+            merged: BTreeMap::new(),
+            error: None,
+            notes: Notes::default(),
+        }
     }
 
     /// What was assumed, merged or skipped so far, a sentence each.
@@ -129,10 +159,14 @@ impl<'a> Import<'a> {
             btree_map::Entry::Vacant(first) => drop(first.insert((cid, record))),
             btree_map::Entry::Occupied(mut earlier) => {
                 let both = merge(earlier.get().1.clone(), record);
-                both.check().map_err(|error| format!("with the earlier rows about {cid}, {error}"))?;
+                both.check()
+                    .map_err(|error| format!("with the earlier rows about {cid}, {error}"))?;
                 earlier.get_mut().1 = both;
-                let note =
-                    || format!("{place} repeats {cid}; the rows are merged, and a later value replaces an earlier one");
+                let note = || {
+                    format!(
+                        "{place} repeats {cid}; the rows are merged, and a later value replaces an earlier one"
+                    )
+                };
                 self.notes.add("repeated", "", note);
             }
         }
@@ -156,7 +190,10 @@ impl Iterator for Import<'_> {
             }
         }
         self.rows = None;
-        self.merged.pop_first().map(|(_, record)| Ok(record)).or_else(|| self.error.take().map(Err))
+        self.merged
+            .pop_first()
+            .map(|(_, record)| Ok(record))
+            .or_else(|| self.error.take().map(Err))
     }
 }
 
@@ -165,7 +202,9 @@ fn hash(cid: &Cid) -> u64 {
 }
 
 fn merge(mut earlier: Record, mut later: Record) -> Record {
-    later.derived_from.retain(|source| !earlier.derived_from.contains(source));
+    later
+        .derived_from
+        .retain(|source| !earlier.derived_from.contains(source));
     earlier.derived_from.extend(later.derived_from);
     earlier.tags.extend(later.tags);
     earlier.locations.extend(later.locations);
@@ -183,9 +222,15 @@ fn merge(mut earlier: Record, mut later: Record) -> Record {
 
 fn read_text(input: impl Read) -> Result<String, String> {
     let mut bytes = Vec::new();
-    input.take(MAX_TEXT_BYTES + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    input
+        .take(MAX_TEXT_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| error.to_string())?;
     if bytes.len() as u64 > MAX_TEXT_BYTES {
-        return Err("it has more than 1 GiB; split it, or use JSON lines in UTF-8, which have no limit".into());
+        return Err(
+            "it has more than 1 GiB; split it, or use JSON lines in UTF-8, which have no limit"
+                .into(),
+        );
     }
     Ok(decoded(&bytes).into_owned())
 }
@@ -193,18 +238,35 @@ fn read_text(input: impl Read) -> Result<String, String> {
 /// The text of a file in UTF-8, in UTF-16 with a byte order mark, or else in Windows-1252.
 fn decoded(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
     let (text, _, malformed) = UTF_8.decode(bytes);
-    if malformed { WINDOWS_1252.decode(bytes).0 } else { text }
+    if malformed {
+        WINDOWS_1252.decode(bytes).0
+    } else {
+        text
+    }
 }
 
 /// Fuzz target: any file is read or refused, and the export of its records is read back unchanged.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     const AUTHOR: &str = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
-    let options = Options { year: 2026, ..Options::default() };
-    for (cid, record) in Import::open(Cursor::new(data), options).into_iter().flatten().flatten() {
+    let options = Options {
+        year: 2026,
+        ..Options::default()
+    };
+    for (cid, record) in Import::open(Cursor::new(data), options)
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
         let writer = TableWriter::new(record.properties.keys().cloned().collect());
-        let table = [writer.header(), writer.line(&cid, &record, AUTHOR, "2026-12-31T10:00:00Z")].concat();
-        let again: Vec<_> = Import::open(Cursor::new(table), options).expect("an export can be read").collect();
+        let table = [
+            writer.header(),
+            writer.line(&cid, &record, AUTHOR, "2026-12-31T10:00:00Z"),
+        ]
+        .concat();
+        let again: Vec<_> = Import::open(Cursor::new(table), options)
+            .expect("an export can be read")
+            .collect();
         assert_eq!(again, [Ok((cid, record))]);
     }
 }

@@ -22,10 +22,19 @@ impl Notes {
         if self.closed {
             return;
         }
-        match self.notes.iter().position(|note| note.kind == kind && note.column == column) {
+        match self
+            .notes
+            .iter()
+            .position(|note| note.kind == kind && note.column == column)
+        {
             Some(known) => self.notes[known].more += 1,
             None if self.notes.len() == MAX_NOTES => self.omitted += 1,
-            None => self.notes.push(Note { kind, column: column.into(), first: sentence(), more: 0 }),
+            None => self.notes.push(Note {
+                kind,
+                column: column.into(),
+                first: sentence(),
+                more: 0,
+            }),
         }
     }
 
@@ -35,12 +44,26 @@ impl Notes {
     }
 
     pub fn sentences(&self) -> Vec<String> {
-        let sentence = |Note { column, first, more, .. }: &Note| {
-            let column = if column.is_empty() { String::new() } else { format!("{column}: ") };
-            let more = if *more == 0 { String::new() } else { format!(" ({more} more like it)") };
+        let sentence = |Note {
+                            column,
+                            first,
+                            more,
+                            ..
+                        }: &Note| {
+            let column = if column.is_empty() {
+                String::new()
+            } else {
+                format!("{column}: ")
+            };
+            let more = if *more == 0 {
+                String::new()
+            } else {
+                format!(" ({more} more like it)")
+            };
             format!("{column}{first}{more}")
         };
-        let omitted = (self.omitted > 0).then(|| format!("{} more notes are left out", self.omitted));
+        let omitted =
+            (self.omitted > 0).then(|| format!("{} more notes are left out", self.omitted));
         self.notes.iter().map(sentence).chain(omitted).collect()
     }
 }

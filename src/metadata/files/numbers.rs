@@ -5,7 +5,9 @@ use std::net::Ipv4Addr;
 use super::columns::Readings;
 
 /// What may stand between groups of digits.
-const GROUP_MARKS: [char; 8] = [',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}'];
+const GROUP_MARKS: [char; 8] = [
+    ',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}',
+];
 
 /// The text without group marks: if it has a decimal point, and if it has a decimal comma.
 pub fn readings(text: &str) -> Readings {
@@ -14,7 +16,11 @@ pub fn readings(text: &str) -> Readings {
 
 /// As [`readings`], in a column that may hold anything.
 pub fn property_readings(text: &str) -> Readings {
-    if text.parse::<Ipv4Addr>().is_ok() { [None, None] } else { readings(text) }
+    if text.parse::<Ipv4Addr>().is_ok() {
+        [None, None]
+    } else {
+        readings(text)
+    }
 }
 
 fn is_digits(text: &str) -> bool {
@@ -22,9 +28,13 @@ fn is_digits(text: &str) -> bool {
 }
 
 fn plain(text: &str, decimal_mark: char) -> Option<String> {
-    let (sign, rest) = text.strip_prefix(['-', '\u{2212}']).map_or(("", text), |rest| ("-", rest));
+    let (sign, rest) = text
+        .strip_prefix(['-', '\u{2212}'])
+        .map_or(("", text), |rest| ("-", rest));
     let (rest, exponent) = rest.split_at(rest.find(['e', 'E']).unwrap_or(rest.len()));
-    let (whole, point, fraction) = rest.split_once(decimal_mark).map_or((rest, "", ""), |(a, b)| (a, ".", b));
+    let (whole, point, fraction) = rest
+        .split_once(decimal_mark)
+        .map_or((rest, "", ""), |(a, b)| (a, ".", b));
     let digits = match whole.chars().find(|c| GROUP_MARKS.contains(c)) {
         Some(mark) if exponent.is_empty() => ungrouped(whole, mark)?,
         _ => whole.to_owned(),
@@ -40,21 +50,31 @@ fn plain(text: &str, decimal_mark: char) -> Option<String> {
 /// The digits of `1,234,567`, or of India's `12,34,567`.
 fn ungrouped(whole: &str, mark: char) -> Option<String> {
     let groups: Vec<&str> = whole.split(mark).collect();
-    let [first, middle @ .., last] = &groups[..] else { return None };
-    let all_have = |digits| (1..=digits).contains(&first.len()) && middle.iter().all(|group| group.len() == digits);
+    let [first, middle @ .., last] = &groups[..] else {
+        return None;
+    };
+    let all_have = |digits| {
+        (1..=digits).contains(&first.len()) && middle.iter().all(|group| group.len() == digits)
+    };
     (last.len() == 3 && (all_have(3) || (mark == ',' && all_have(2)))).then(|| groups.concat())
 }
 
 /// A whole number, also as `1024.0` or `1.2E+09`.
 pub fn whole(plain: &str) -> Option<i64> {
     let exact = |float: f64| (float.fract() == 0.0 && float.abs() < 9e15).then_some(float as i64);
-    plain.parse().ok().or_else(|| plain.parse().ok().and_then(exact))
+    plain
+        .parse()
+        .ok()
+        .or_else(|| plain.parse().ok().and_then(exact))
 }
 
 /// Whether the text is a number with a currency or unit, such as `$9.99` or `12 kg`.
 pub fn has_unit(text: &str) -> bool {
     let is_unit = |word: &str| word.len() <= 3 && word.chars().all(char::is_alphabetic);
-    let number = text.rsplit_once(' ').filter(|(_, unit)| is_unit(unit)).map_or(text, |(number, _)| number);
+    let number = text
+        .rsplit_once(' ')
+        .filter(|(_, unit)| is_unit(unit))
+        .map_or(text, |(number, _)| number);
     let number = number.trim_matches(['$', '€', '£', '¥', '%']).trim();
     number != text && readings(number) != [None, None]
 }

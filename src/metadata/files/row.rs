@@ -48,14 +48,18 @@ pub enum Cell {
 impl Cell {
     fn text(&self) -> Option<&str> {
         match self {
-            Cell::Untyped(text) | Cell::Text(text) | Cell::Literal(text) | Cell::Number(text) => Some(text),
+            Cell::Untyped(text) | Cell::Text(text) | Cell::Literal(text) | Cell::Number(text) => {
+                Some(text)
+            }
             Cell::Flag(_) | Cell::List(_) => None,
         }
     }
 
     pub fn into_text(self) -> String {
         match self {
-            Cell::Untyped(text) | Cell::Text(text) | Cell::Literal(text) | Cell::Number(text) => text,
+            Cell::Untyped(text) | Cell::Text(text) | Cell::Literal(text) | Cell::Number(text) => {
+                text
+            }
             Cell::Flag(flag) => flag.to_string(),
             Cell::List(items) => escape::join(&items),
         }
@@ -90,7 +94,11 @@ pub fn is_exported(author: Option<&str>, time: Option<&str>) -> bool {
 /// The name of a property's column in an export.
 pub fn column_name(property: &str) -> String {
     let taken = Part::named(property).is_some() || property.starts_with(PROPERTY);
-    if taken { format!("{PROPERTY}{property}") } else { property.into() }
+    if taken {
+        format!("{PROPERTY}{property}")
+    } else {
+        property.into()
+    }
 }
 
 /// The value of a property in a cell or on the command line. It stays a text if a number would change its spelling, as
@@ -107,13 +115,26 @@ pub fn property(text: &str) -> Property {
 impl Row {
     /// Gives named cells their meaning. Another tool's name for a part is a property if the row has that part already.
     pub fn new(place: Place, named: Vec<(String, Cell)>) -> Row {
-        let text = |part| named.iter().find(|(name, _)| Part::named(name) == Some(part))?.1.text();
+        let text = |part| {
+            named
+                .iter()
+                .find(|(name, _)| Part::named(name) == Some(part))?
+                .1
+                .text()
+        };
         let exported = is_exported(text(Part::Author), text(Part::Time));
-        let mut taken: Vec<Part> = named.iter().filter_map(|(name, _)| Part::named(name)).collect();
+        let mut taken: Vec<Part> = named
+            .iter()
+            .filter_map(|(name, _)| Part::named(name))
+            .collect();
         let mut cells = Vec::with_capacity(named.len());
         for (name, cell) in named {
             let own = Part::named(&name);
-            let alias = if own == Some(Part::Author) { Some(Part::Creator) } else { Part::aliased(&name) };
+            let alias = if own == Some(Part::Author) {
+                Some(Part::Creator)
+            } else {
+                Part::aliased(&name)
+            };
             let key = match (own, alias) {
                 // The import has its own.
                 (Some(Part::Author | Part::Time), _) if exported => continue,
@@ -135,11 +156,16 @@ impl Row {
     }
 
     pub fn cid(&self) -> Result<Cid, String> {
-        let mut cells = self.cells.iter().filter(|(key, _)| *key == Key::Part(Part::Cid));
+        let mut cells = self
+            .cells
+            .iter()
+            .filter(|(key, _)| *key == Key::Part(Part::Cid));
         match (cells.next().and_then(|(_, cell)| cell.text()), cells.next()) {
             (Some(text), None) => cid::parse(text).map_err(|error| error.to_string()),
             (Some(_), Some(_)) => Err("it has 'cid' twice".into()),
-            (None, _) => Err("it has no CID; remove rows that are no records, such as units and totals".into()),
+            (None, _) => Err(
+                "it has no CID; remove rows that are no records, such as units and totals".into(),
+            ),
         }
     }
 
@@ -150,28 +176,43 @@ impl Row {
                 Key::Part(Part::Cid | Part::Author | Part::Time) => {}
                 Key::Part(Part::Name) => once("name", record.name.replace(cell.into_text()))?,
                 Key::Part(Part::Title) => once("title", record.title.replace(cell.into_text()))?,
-                Key::Part(Part::Description) => once("description", record.description.replace(cell.into_text()))?,
-                Key::Part(Part::Creator) => once("creator", record.creator.replace(cell.into_text()))?,
+                Key::Part(Part::Description) => {
+                    once("description", record.description.replace(cell.into_text()))?
+                }
+                Key::Part(Part::Creator) => {
+                    once("creator", record.creator.replace(cell.into_text()))?
+                }
                 Key::Part(Part::Type) => once("type", record.media_type.replace(cell.into_text()))?,
-                Key::Part(Part::Size) => once("size", std::mem::replace(&mut record.size, columns.size(cell)?))?,
+                Key::Part(Part::Size) => once(
+                    "size",
+                    std::mem::replace(&mut record.size, columns.size(cell)?),
+                )?,
                 Key::Part(Part::Tags) => {
-                    if let Some(text) =
-                        cell.text().filter(|text| text.contains([',', ';']) && !text.contains(['|', '[']))
+                    if let Some(text) = cell
+                        .text()
+                        .filter(|text| text.contains([',', ';']) && !text.contains(['|', '[']))
                     {
-                        notes.add("one tag", "tags", || format!("'{text}' is one tag; a | separates several"));
+                        notes.add("one tag", "tags", || {
+                            format!("'{text}' is one tag; a | separates several")
+                        });
                     }
                     record.tags.extend(cell.into_list());
                 }
                 Key::Part(Part::Locations) => record.locations.extend(cell.into_list()),
                 Key::Part(Part::DerivedFrom) => {
                     for source in cell.into_list() {
-                        record.derived_from.push(cid::parse(&source).map_err(|error| error.to_string())?);
+                        record
+                            .derived_from
+                            .push(cid::parse(&source).map_err(|error| error.to_string())?);
                     }
                 }
                 Key::Property(name) => {
                     if Part::named(&name) == Some(Part::Time) {
-                        let note =
-                            || format!("queries name it {PROPERTY}time, since 'time' is when a record was written");
+                        let note = || {
+                            format!(
+                                "queries name it {PROPERTY}time, since 'time' is when a record was written"
+                            )
+                        };
                         notes.add("time", &name, note);
                     }
                     let value = columns.property(&name, cell, notes);
@@ -185,5 +226,7 @@ impl Row {
 }
 
 fn once<T>(name: &str, earlier: Option<T>) -> Result<(), String> {
-    earlier.map_or(Ok(()), |_| Err(format!("it has '{name}' twice; rename one")))
+    earlier.map_or(Ok(()), |_| {
+        Err(format!("it has '{name}' twice; rename one"))
+    })
 }

@@ -29,11 +29,17 @@ pub struct Table {
 }
 
 fn records<R: Read>(input: R, separator: u8) -> csv::StringRecordsIntoIter<R> {
-    csv::ReaderBuilder::new().delimiter(separator).flexible(true).has_headers(false).from_reader(input).into_records()
+    csv::ReaderBuilder::new()
+        .delimiter(separator)
+        .flexible(true)
+        .has_headers(false)
+        .from_reader(input)
+        .into_records()
 }
 
 fn line_ends(text: &[u8]) -> impl Iterator<Item = usize> {
-    (0..text.len()).filter(|&at| text[at] == b'\n' || (text[at] == b'\r' && text.get(at + 1) != Some(&b'\n')))
+    (0..text.len())
+        .filter(|&at| text[at] == b'\n' || (text[at] == b'\r' && text.get(at + 1) != Some(&b'\n')))
 }
 
 /// Whether a column has no name, or the one that pandas gives to such a column.
@@ -43,15 +49,25 @@ pub fn is_unnamed(name: &str) -> bool {
 
 /// The separator and the cells of the header, if the text begins with one.
 fn header(text: &[u8]) -> Option<(u8, StringRecord)> {
-    let read = |separator| Some((separator, records(Read::take(text, HEADER_BYTES as u64), separator).next()?.ok()?));
+    let read = |separator| {
+        Some((
+            separator,
+            records(Read::take(text, HEADER_BYTES as u64), separator)
+                .next()?
+                .ok()?,
+        ))
+    };
     let names_cid = |cell: &str| Part::named(cell.trim().trim_matches('"')) == Some(Part::Cid);
     let mut readings = [b',', b';', b'\t'].into_iter().filter_map(read);
-    readings.find(|(_, cells)| cells.iter().any(names_cid)).filter(|_| !matches!(text, [b'\r' | b'\n', ..]))
+    readings
+        .find(|(_, cells)| cells.iter().any(names_cid))
+        .filter(|_| !matches!(text, [b'\r' | b'\n', ..]))
 }
 
 /// Removes the spaces behind separators, after which a quote would not begin a quoted cell.
 fn without_padding(text: &[u8], separator: u8) -> Vec<u8> {
-    let (mut out, mut at_start, mut quoted_cell, mut in_quotes) = (Vec::with_capacity(text.len()), true, false, false);
+    let (mut out, mut at_start, mut quoted_cell, mut in_quotes) =
+        (Vec::with_capacity(text.len()), true, false, false);
     for &byte in text {
         if at_start && byte == b' ' {
             continue;
@@ -68,17 +84,34 @@ impl Table {
     /// Finds the header: the first line that names a column `cid`.
     pub fn find(text: &str) -> Result<Table, String> {
         let bytes = text.as_bytes();
-        let starts = std::iter::once(0).chain(line_ends(bytes).map(|end| end + 1)).take(HEADER_LINES);
-        let found = starts.zip(1..).find_map(|(start, line)| Some((start, line, header(&bytes[start..])?.0)));
+        let starts = std::iter::once(0)
+            .chain(line_ends(bytes).map(|end| end + 1))
+            .take(HEADER_LINES);
+        let found = starts
+            .zip(1..)
+            .find_map(|(start, line)| Some((start, line, header(&bytes[start..])?.0)));
         let missing = || format!("its first {HEADER_LINES} lines name no column 'cid'");
         let (start, header_line, separator) = found.ok_or_else(missing)?;
         // Excel may name the separator in a line of its own.
-        let has_title = text[..start].trim_start_matches("sep=").contains(char::is_alphanumeric);
+        let has_title = text[..start]
+            .trim_start_matches("sep=")
+            .contains(char::is_alphanumeric);
         let mut text = without_padding(&bytes[start..], separator);
         let (_, cells) = header(&text).ok_or_else(missing)?;
-        let name = |cell: &str| if cell.starts_with(PROPERTY) { cell } else { cell.trim() }.to_owned();
-        let (names, mut seen): (Rc<[String]>, _) = (cells.iter().map(name).collect(), BTreeSet::new());
-        if let Some(name) = names.iter().find(|name| !name.is_empty() && !seen.insert(Part::named(name).ok_or(*name))) {
+        let name = |cell: &str| {
+            if cell.starts_with(PROPERTY) {
+                cell
+            } else {
+                cell.trim()
+            }
+            .to_owned()
+        };
+        let (names, mut seen): (Rc<[String]>, _) =
+            (cells.iter().map(name).collect(), BTreeSet::new());
+        if let Some(name) = names
+            .iter()
+            .find(|name| !name.is_empty() && !seen.insert(Part::named(name).ok_or(*name)))
+        {
             return Err(format!("two columns are named '{name}'; rename one"));
         }
         text.extend(["\n", END].concat().bytes());
@@ -92,7 +125,9 @@ impl Table {
     }
 
     pub fn rows(&self) -> Rows<'static> {
-        let mut records = records(self.text.clone().reader(), self.separator).enumerate().peekable();
+        let mut records = records(self.text.clone().reader(), self.separator)
+            .enumerate()
+            .peekable();
         let (table, mut line, mut counted) = (self.clone(), self.header_line, 0);
         Box::new(std::iter::from_fn(move || {
             loop {
@@ -101,13 +136,20 @@ impl Table {
                     (_, Err(error)) => return Some(Err(error.to_string())),
                 };
                 // The reader's own count misses empty lines and carriage returns.
-                let from = cells.position().map_or(counted, |position| position.byte() as usize);
-                let start = from + table.text[from..].iter().take_while(|byte| b"\r\n".contains(byte)).count();
+                let from = cells
+                    .position()
+                    .map_or(counted, |position| position.byte() as usize);
+                let start = from
+                    + table.text[from..]
+                        .iter()
+                        .take_while(|byte| b"\r\n".contains(byte))
+                        .count();
                 line += line_ends(&table.text[counted..start]).count() as u64;
                 counted = start;
                 if records.peek().is_none() {
-                    let why =
-                        format!("line {line} has a quote that is not closed; in a quoted cell, write a quote twice");
+                    let why = format!(
+                        "line {line} has a quote that is not closed; in a quoted cell, write a quote twice"
+                    );
                     return (cells != [END][..]).then_some(Err(why));
                 }
                 if number > 0 && cells.iter().any(|cell| !cell.trim().is_empty()) {
@@ -118,9 +160,22 @@ impl Table {
     }
 
     fn row(&self, line: u64, cells: &StringRecord) -> Result<Row, String> {
-        let cell_of = |part| cells.get(self.names.iter().position(|name| Part::named(name) == Some(part))?);
-        let (exported, mut named) = (is_exported(cell_of(Part::Author), cell_of(Part::Time)), Vec::new());
-        for (at, cell) in cells.iter().enumerate().filter(|(_, cell)| !cell.trim().is_empty()) {
+        let cell_of = |part| {
+            cells.get(
+                self.names
+                    .iter()
+                    .position(|name| Part::named(name) == Some(part))?,
+            )
+        };
+        let (exported, mut named) = (
+            is_exported(cell_of(Part::Author), cell_of(Part::Time)),
+            Vec::new(),
+        );
+        for (at, cell) in cells
+            .iter()
+            .enumerate()
+            .filter(|(_, cell)| !cell.trim().is_empty())
+        {
             let Some(mut name) = self.names.get(at).map(String::as_str) else {
                 let (cells, columns) = (cells.len(), self.names.len());
                 return Err(format!(
@@ -134,9 +189,16 @@ impl Table {
                 }
                 name = "index";
             } else if name.is_empty() {
-                return Err(format!("line {line} has '{cell}' in column {}, which has no name; give it one", at + 1));
+                return Err(format!(
+                    "line {line} has '{cell}' in column {}, which has no name; give it one",
+                    at + 1
+                ));
             }
-            if let Some(nested) = NESTED.contains(&name).then(|| json::nested(name, cell)).flatten() {
+            if let Some(nested) = NESTED
+                .contains(&name)
+                .then(|| json::nested(name, cell))
+                .flatten()
+            {
                 named.extend(nested);
                 continue;
             }

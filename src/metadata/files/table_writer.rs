@@ -24,17 +24,30 @@ impl TableWriter {
     /// The line with the names of the columns. It begins with the mark by which spreadsheets know UTF-8.
     pub fn header(&self) -> Vec<u8> {
         let column = |name: &String| {
-            let special =
-                escape::is_formula(name) || name != name.trim() || is_unnamed(name) || NESTED.contains(&&**name);
-            if special { format!("{PROPERTY}{name}") } else { column_name(name) }
+            let special = escape::is_formula(name)
+                || name != name.trim()
+                || is_unnamed(name)
+                || NESTED.contains(&&**name);
+            if special {
+                format!("{PROPERTY}{name}")
+            } else {
+                column_name(name)
+            }
         };
-        let names = PARTS.iter().map(|(name, _)| (*name).to_owned()).chain(self.properties.iter().map(column));
+        let names = PARTS
+            .iter()
+            .map(|(name, _)| (*name).to_owned())
+            .chain(self.properties.iter().map(column));
         ["\u{feff}".as_bytes(), &line(names)].concat()
     }
 
     /// The line of a record.
     pub fn line(&self, cid: &Cid, record: &Record, author: &str, time: &str) -> Vec<u8> {
-        let text = |text: &Option<String>| text.as_ref().map(|text| escape::marked(text, false)).unwrap_or_default();
+        let text = |text: &Option<String>| {
+            text.as_ref()
+                .map(|text| escape::marked(text, false))
+                .unwrap_or_default()
+        };
         let list = |items: Vec<String>| text(&(!items.is_empty()).then(|| escape::join(&items)));
         let parts = [
             cid.to_string(),
@@ -50,16 +63,21 @@ impl TableWriter {
             author.into(),
             time.into(),
         ];
-        let properties = self.properties.iter().map(|name| match record.properties.get(name) {
-            Some(Property::Text(text)) => escape::marked(text, true),
-            other => other.map(Property::to_string).unwrap_or_default(),
-        });
+        let properties = self
+            .properties
+            .iter()
+            .map(|name| match record.properties.get(name) {
+                Some(Property::Text(text)) => escape::marked(text, true),
+                other => other.map(Property::to_string).unwrap_or_default(),
+            });
         line(parts.into_iter().chain(properties))
     }
 }
 
 fn line(cells: impl Iterator<Item = String>) -> Vec<u8> {
-    let mut out = csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::new());
+    let mut out = csv::WriterBuilder::new()
+        .terminator(csv::Terminator::CRLF)
+        .from_writer(Vec::new());
     out.write_record(cells).expect("a vector takes every line");
     out.into_inner().expect("a vector takes every line")
 }

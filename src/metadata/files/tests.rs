@@ -6,16 +6,25 @@ use serde_json::json;
 use super::*;
 use crate::metadata::Property;
 
-const OPTIONS: Options = Options { table: None, month_first: None, decimal_comma: None, year: 2026 };
+const OPTIONS: Options = Options {
+    table: None,
+    month_first: None,
+    decimal_comma: None,
+    year: 2026,
+};
 
 fn with_cids(text: &str) -> String {
-    text.replace("$A", "QmZ4tDuvesekSs4qM5ZBKpXiZGun7S2CYtEZRB3DYXkjGx").replace("$B", "bafkqaaa")
+    text.replace("$A", "QmZ4tDuvesekSs4qM5ZBKpXiZGun7S2CYtEZRB3DYXkjGx")
+        .replace("$B", "bafkqaaa")
 }
 
 /// The records and the notes.
 fn read_with(bytes: &[u8], options: Options) -> Result<(Vec<Record>, String), String> {
     let mut import = Import::open(Cursor::new(bytes), options)?;
-    let records = import.by_ref().map(|parsed| Ok(parsed?.1)).collect::<Result<_, String>>()?;
+    let records = import
+        .by_ref()
+        .map(|parsed| Ok(parsed?.1))
+        .collect::<Result<_, String>>()?;
     Ok((records, import.notes().join("\n")))
 }
 
@@ -27,7 +36,10 @@ fn read(text: &str) -> (Vec<Record>, String) {
 fn assert_first(file: &str, value: &str, note: &str) {
     let (records, notes) = read(file);
     assert_eq!(records[0].properties["x"].to_string(), value, "{file}");
-    assert!(notes.contains(note) && notes.is_empty() == note.is_empty(), "{file}: {notes}");
+    assert!(
+        notes.contains(note) && notes.is_empty() == note.is_empty(),
+        "{file}: {notes}"
+    );
 }
 
 #[test]
@@ -50,12 +62,24 @@ fn every_form_of_a_file_gives_the_same_record() {
         r#"{"cid":{"0":"$A"},"name":{"0":"Zürich; a, b"},"tags":{"0":["a","b"]},"Pages":{"0":12},"size":{"0":"1500"}}"#,
     ] {
         let file = with_cids(file);
-        let utf16 = std::iter::once(0xfeff).chain(file.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-        for bytes in [file.clone().into_bytes(), format!("\u{feff}{file}").into_bytes(), utf16] {
+        let utf16 = std::iter::once(0xfeff)
+            .chain(file.encode_utf16())
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        for bytes in [
+            file.clone().into_bytes(),
+            format!("\u{feff}{file}").into_bytes(),
+            utf16,
+        ] {
             assert_eq!(read_with(&bytes, OPTIONS).unwrap().0, expected, "{file}");
         }
     }
-    assert_eq!(read_with(&WINDOWS_1252.encode(&with_cids(table)).0, OPTIONS).unwrap().0, expected);
+    assert_eq!(
+        read_with(&WINDOWS_1252.encode(&with_cids(table)).0, OPTIONS)
+            .unwrap()
+            .0,
+        expected
+    );
 }
 
 #[test]
@@ -68,14 +92,23 @@ fn a_column_decides_how_its_dates_are_read_in_tables_and_in_json() {
         ("3-Apr-46", "31-Dec-26", "2046-04-03", "century"),
         ("May 3, 2026", "May 4, 2026", "2026-05-03", ""),
         ("12/31/2026 1:05 PM", "1/1/2026", "2026-12-31T13:05:00", ""),
-        ("2026-12-31 10:00:07", "2026-12-31T10:00:00Z", "2026-12-31T10:00:07", ""),
+        (
+            "2026-12-31 10:00:07",
+            "2026-12-31T10:00:00Z",
+            "2026-12-31T10:00:07",
+            "",
+        ),
         ("3/4/2026", "5/6/2026", "3/4/2026", "--dates"),
         ("1.2.10", "1.3.11", "1.2.10", ""),
         ("03.04.2026", "soon", "2026-04-03", "'soon' is no date"),
     ] {
         assert_first(&format!("cid;x\n$A;{first}\n$B;{second}\n"), value, note);
         let line = |cid, x| json!({"cid": cid, "properties": {"x": x}});
-        assert_first(&format!("{}\n{}\n", line("$A", first), line("$B", second)), value, note);
+        assert_first(
+            &format!("{}\n{}\n", line("$A", first), line("$B", second)),
+            value,
+            note,
+        );
     }
 }
 
@@ -101,22 +134,34 @@ fn a_column_decides_how_its_numbers_are_read() {
     assert_first("cid,x\n$A,\"1,234\"", "1234", "--decimal comma");
     assert_first("cid,x\n$A,1.234", "1.234", "");
     assert_first("cid;x;y\n$A;1.234;0,5", "1234", "--decimal point");
-    assert_first(r#"{"cid":"$A","x":123456789012345678901234567890}"#, "123456789012345678901234567890", "");
+    assert_first(
+        r#"{"cid":"$A","x":123456789012345678901234567890}"#,
+        "123456789012345678901234567890",
+        "",
+    );
 }
 
 #[test]
 fn options_decide_what_a_file_leaves_open() {
     let file = with_cids("cid;day;price\n$A;3/4/2026;1.234");
     for (second, day, price) in [(false, "2026-04-03", "1.234"), (true, "2026-03-04", "1234")] {
-        let options = Options { month_first: Some(second), decimal_comma: Some(second), ..OPTIONS };
+        let options = Options {
+            month_first: Some(second),
+            decimal_comma: Some(second),
+            ..OPTIONS
+        };
         let records = read_with(file.as_bytes(), options).unwrap().0;
-        assert_eq!(Vec::from_iter(records[0].properties.values().map(Property::to_string)), [day, price]);
+        assert_eq!(
+            Vec::from_iter(records[0].properties.values().map(Property::to_string)),
+            [day, price]
+        );
     }
 }
 
 #[test]
 fn a_second_name_for_a_part_loses_no_value() {
-    let (records, _) = read(",cid,filename,name,author,creator,tag,tags,title\nfirst,$A,a,b,c,d,e,f,'90");
+    let (records, _) =
+        read(",cid,filename,name,author,creator,tag,tags,title\nfirst,$A,a,b,c,d,e,f,'90");
     let properties = json!({"index": "first", "filename": "a", "author": "c"});
     let expected = json!({"name": "b", "creator": "d", "tags": ["e", "f"], "title": "'90", "properties": properties});
     assert_eq!(records, [serde_json::from_value(expected).unwrap()]);
@@ -126,17 +171,29 @@ fn a_second_name_for_a_part_loses_no_value() {
 fn errors_name_the_line() {
     for (file, why) in [
         ("name\na\n", "no column 'cid'"),
-        ("Title\r\n\r\ncid,size\r\n\r\n$A,big\r\n", "line 5: the size 'big'"),
+        (
+            "Title\r\n\r\ncid,size\r\n\r\n$A,big\r\n",
+            "line 5: the size 'big'",
+        ),
         ("cid,size\r$A,1\r$B,1.5\r", "line 3: the size"),
         ("cid,name\n,b\n", "line 2: it has no CID"),
         ("cid,,name\n$A,a,b\n", "column 2, which has no name"),
         ("cid,\"name\n$A,b\n", "line 1 has a quote"),
         ("PK\x03\x04", "workbook"),
-        ("{\"cid\":\"$A\"}\r{\"cid\":\"$B\",\"x\":1,\"x\":2}", "line 2: it has 'x' twice"),
-        (r#"[{"cid":"$A"},{"cid":"$B","size":1.024}]"#, "line 1, record 2: the size"),
+        (
+            "{\"cid\":\"$A\"}\r{\"cid\":\"$B\",\"x\":1,\"x\":2}",
+            "line 2: it has 'x' twice",
+        ),
+        (
+            r#"[{"cid":"$A"},{"cid":"$B","size":1.024}]"#,
+            "line 1, record 2: the size",
+        ),
         (r#"[{"cid":"$A"},"#, "cut off"),
         ("{\"cid\":\"$A\"\n{\"cid\":\"$B\"}", "line 1: a bracket"),
-        (r#"{"cid":"$A","tags":[{"a":1}]}"#, "'tags' cannot hold objects"),
+        (
+            r#"{"cid":"$A","tags":[{"a":1}]}"#,
+            "'tags' cannot hold objects",
+        ),
         (r#"{"cid":"$A","x":[[[[[[[[[[[1]]]]]]]]]]]}"#, "levels deep"),
     ] {
         let error = read_with(with_cids(file).as_bytes(), OPTIONS).unwrap_err();

@@ -101,8 +101,12 @@ pub enum Order {
 
 impl Order {
     /// The orders by their names.
-    pub const ALL: [(&'static str, Order); 4] =
-        [("newest", Order::Newest), ("oldest", Order::Oldest), ("name", Order::Name), ("largest", Order::Largest)];
+    pub const ALL: [(&'static str, Order); 4] = [
+        ("newest", Order::Newest),
+        ("oldest", Order::Oldest),
+        ("name", Order::Name),
+        ("largest", Order::Largest),
+    ];
 }
 
 /// A query.
@@ -122,7 +126,11 @@ impl Query {
     /// # Errors
     /// [`MetadataError::Query`] with the position.
     pub fn parse(text: &str, now_ms: u64) -> Result<Query, MetadataError> {
-        Ok(Query { condition: parse::condition(text, now_ms)?, order: Order::default(), limit: 100 })
+        Ok(Query {
+            condition: parse::condition(text, now_ms)?,
+            order: Order::default(),
+            limit: 100,
+        })
     }
 
     /// The index that finds the candidates.
@@ -134,20 +142,29 @@ impl Query {
 /// The words of a text, in lower case. Chinese and Japanese have no spaces, so each of their characters is a word.
 pub fn words(text: &str) -> impl Iterator<Item = String> {
     let is_word = |c: char| matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}');
-    let parts = text.split(|c: char| !c.is_alphanumeric()).flat_map(move |run| run.split_inclusive(is_word));
-    let words = parts.flat_map(move |part| <[_; 2]>::from(part.split_at(part.trim_end_matches(is_word).len())));
+    let parts = text
+        .split(|c: char| !c.is_alphanumeric())
+        .flat_map(move |run| run.split_inclusive(is_word));
+    let words = parts
+        .flat_map(move |part| <[_; 2]>::from(part.split_at(part.trim_end_matches(is_word).len())));
     words.filter(|word| !word.is_empty()).map(str::to_lowercase)
 }
 
 /// The values of the properties whose name is `name` in lower case.
 pub(super) fn properties<'r>(record: &'r Record, name: &str) -> impl Iterator<Item = &'r Property> {
-    record.properties.iter().filter(move |(found, _)| found.to_lowercase() == name).map(|(_, value)| value)
+    record
+        .properties
+        .iter()
+        .filter(move |(found, _)| found.to_lowercase() == name)
+        .map(|(_, value)| value)
 }
 
 impl Field {
     /// The texts of this part.
     fn texts(&self, entry: &Entry) -> Vec<String> {
-        let Some(record) = &entry.record else { return Vec::new() };
+        let Some(record) = &entry.record else {
+            return Vec::new();
+        };
         let one = |text: &Option<String>| text.iter().cloned().collect::<Vec<_>>();
         match self {
             Field::Text => record.texts().cloned().collect(),
@@ -159,14 +176,22 @@ impl Field {
             Field::Description => one(&record.description),
             Field::Type => one(&record.media_type),
             Field::Tag => record.tags.iter().cloned().collect(),
-            Field::Size | Field::Time => self.numbers(entry).iter().map(|number| number.floor.to_string()).collect(),
+            Field::Size | Field::Time => self
+                .numbers(entry)
+                .iter()
+                .map(|number| number.floor.to_string())
+                .collect(),
             Field::Property(name) => properties(record, name).map(Property::to_string).collect(),
         }
     }
 
     fn numbers(&self, entry: &Entry) -> Vec<Number> {
-        let Some(record) = &entry.record else { return Vec::new() };
-        let whole = |number: Option<u64>| Vec::from_iter(number.and_then(|n| i64::try_from(n).ok()).map(Number::from));
+        let Some(record) = &entry.record else {
+            return Vec::new();
+        };
+        let whole = |number: Option<u64>| {
+            Vec::from_iter(number.and_then(|n| i64::try_from(n).ok()).map(Number::from))
+        };
         match self {
             Field::Size => whole(record.size),
             Field::Time => whole(Some(entry.stamp.ms)),
@@ -193,27 +218,51 @@ impl Condition {
             Condition::All(all) => all.iter().all(|condition| condition.matches(entry)),
             Condition::Any(any) => any.iter().any(|condition| condition.matches(entry)),
             Condition::Not(condition) => !condition.matches(entry),
-            Condition::Compare { field, operator, text, number } => match operator {
+            Condition::Compare {
+                field,
+                operator,
+                text,
+                number,
+            } => match operator {
                 // Upper and lower case make different CIDs and peer ids.
                 Operator::Equal if matches!(field, Field::Cid | Field::Author) => {
                     field.texts(entry).iter().any(|found| found == text)
                 }
-                Operator::Equal if number.is_some_and(|number| field.numbers(entry).contains(&number)) => true,
-                Operator::Equal => field.texts(entry).iter().any(|found| fits(&found.to_lowercase(), text)),
+                Operator::Equal
+                    if number.is_some_and(|number| field.numbers(entry).contains(&number)) =>
+                {
+                    true
+                }
+                Operator::Equal => field
+                    .texts(entry)
+                    .iter()
+                    .any(|found| fits(&found.to_lowercase(), text)),
                 Operator::Words => {
-                    let found: Vec<String> = field.texts(entry).iter().flat_map(|text| words(text)).collect();
+                    let found: Vec<String> = field
+                        .texts(entry)
+                        .iter()
+                        .flat_map(|text| words(text))
+                        .collect();
                     let mut wanted: Vec<String> = words(text).collect();
                     if let Some(last) = wanted.last_mut().filter(|_| text.ends_with('*')) {
                         last.push('*');
                     }
-                    wanted.iter().all(|word| found.iter().any(|found| fits(found, word)))
+                    wanted
+                        .iter()
+                        .all(|word| found.iter().any(|found| fits(found, word)))
                 }
                 _ => {
                     let orders: Vec<_> = match number {
-                        Some(limit) => field.numbers(entry).iter().map(|found| found.cmp(limit)).collect(),
-                        None => {
-                            field.texts(entry).iter().filter_map(|found| Some(day(found)?.cmp(&day(text)?))).collect()
-                        }
+                        Some(limit) => field
+                            .numbers(entry)
+                            .iter()
+                            .map(|found| found.cmp(limit))
+                            .collect(),
+                        None => field
+                            .texts(entry)
+                            .iter()
+                            .filter_map(|found| Some(day(found)?.cmp(&day(text)?)))
+                            .collect(),
                     };
                     orders.iter().any(|order| match operator {
                         Operator::Less => order.is_lt(),
@@ -235,7 +284,13 @@ pub(super) fn day(text: &str) -> Option<jiff::civil::Date> {
 /// Whether a text is the pattern, in which each `*` stands for any text.
 pub(super) fn fits(text: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
-    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else { return text == pattern };
-    let middle = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
+        return text == pattern;
+    };
+    let middle = text
+        .strip_prefix(first)
+        .and_then(|rest| rest.strip_suffix(last));
+    middle
+        .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
+        .is_some()
 }

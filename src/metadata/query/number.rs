@@ -20,14 +20,19 @@ impl From<i64> for Number {
 impl Number {
     /// `factor` times the number in `text`. Texts such as `+4930` and `0041` are codes, not numbers.
     pub(super) fn parse(text: &str, factor: i64) -> Option<Number> {
-        if let [b'0', b'0'..=b'9', ..] | [..b'0' | b':'.., ..] = text.strip_prefix('-').unwrap_or(text).as_bytes() {
+        if let [b'0', b'0'..=b'9', ..] | [..b'0' | b':'.., ..] =
+            text.strip_prefix('-').unwrap_or(text).as_bytes()
+        {
             return None;
         }
         if let Ok(whole) = text.parse::<i64>() {
             return whole.checked_mul(factor).map(Number::from);
         }
         let value = text.parse::<f64>().ok()? * factor as f64;
-        let (floor, fraction) = (value.floor() as i64, ((value - value.floor()) * u64::MAX as f64) as u64);
+        let (floor, fraction) = (
+            value.floor() as i64,
+            ((value - value.floor()) * u64::MAX as f64) as u64,
+        );
         (value.abs() < i64::MAX as f64).then_some(Number { floor, fraction })
     }
 

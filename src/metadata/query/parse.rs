@@ -43,11 +43,23 @@ struct Parser<'a> {
 
 /// Reads a whole query.
 pub fn condition(text: &str, now_ms: u64) -> Result<Condition, MetadataError> {
-    let mut parser = Parser { text, at: 0, now_ms, depth: 0 };
+    let mut parser = Parser {
+        text,
+        at: 0,
+        now_ms,
+        depth: 0,
+    };
     if text.len() > MAX_BYTES {
-        return Err(parser.wrong(format!("it has {} bytes, at most {MAX_BYTES} are allowed", text.len())));
+        return Err(parser.wrong(format!(
+            "it has {} bytes, at most {MAX_BYTES} are allowed",
+            text.len()
+        )));
     }
-    if parser.rest().strip_prefix('[').is_some_and(|list| list.trim_start().starts_with(['(', '['])) {
+    if parser
+        .rest()
+        .strip_prefix('[')
+        .is_some_and(|list| list.trim_start().starts_with(['(', '[']))
+    {
         return parser.filters();
     }
     let condition = parser.any()?;
@@ -59,7 +71,10 @@ pub fn condition(text: &str, now_ms: u64) -> Result<Condition, MetadataError> {
 
 impl<'a> Parser<'a> {
     fn wrong(&self, reason: impl Into<String>) -> MetadataError {
-        MetadataError::Query { at: self.text[..self.at].chars().count() + 1, reason: reason.into() }
+        MetadataError::Query {
+            at: self.text[..self.at].chars().count() + 1,
+            reason: reason.into(),
+        }
     }
 
     fn rest(&mut self) -> &'a str {
@@ -70,8 +85,11 @@ impl<'a> Parser<'a> {
 
     /// Takes a word that stands alone.
     fn take(&mut self, word: &str) -> bool {
-        let Some((start, after)) = self.rest().split_at_checked(word.len()) else { return false };
-        let alone = !word.starts_with(char::is_alphabetic) || after.is_empty() || after.starts_with(ends);
+        let Some((start, after)) = self.rest().split_at_checked(word.len()) else {
+            return false;
+        };
+        let alone =
+            !word.starts_with(char::is_alphabetic) || after.is_empty() || after.starts_with(ends);
         let found = alone && start.eq_ignore_ascii_case(word);
         if found {
             self.at += word.len();
@@ -89,13 +107,21 @@ impl<'a> Parser<'a> {
             any.push(self.all()?);
         }
         // An empty part would match every record.
-        match (any.contains(&Condition::All(Vec::new())), any.len(), self.depth) {
+        match (
+            any.contains(&Condition::All(Vec::new())),
+            any.len(),
+            self.depth,
+        ) {
             (true, 2.., _) => return Err(self.wrong("'or' needs a condition on both sides")),
             (true, _, 2..) => return Err(self.wrong("the parentheses are empty")),
             _ => {}
         }
         self.depth -= 1;
-        Ok(if any.len() == 1 { any.remove(0) } else { Condition::Any(any) })
+        Ok(if any.len() == 1 {
+            any.remove(0)
+        } else {
+            Condition::Any(any)
+        })
     }
 
     fn all(&mut self) -> Result<Condition, MetadataError> {
@@ -116,7 +142,11 @@ impl<'a> Parser<'a> {
             }
             all.push(self.one()?);
         }
-        Ok(if all.len() == 1 { all.remove(0) } else { Condition::All(all) })
+        Ok(if all.len() == 1 {
+            all.remove(0)
+        } else {
+            Condition::All(all)
+        })
     }
 
     fn one(&mut self) -> Result<Condition, MetadataError> {
@@ -131,7 +161,11 @@ impl<'a> Parser<'a> {
         }
         if self.take("(") {
             let inner = self.any()?;
-            return if self.take(")") { Ok(inner) } else { Err(self.wrong("a ')' is missing")) };
+            return if self.take(")") {
+                Ok(inner)
+            } else {
+                Err(self.wrong("a ')' is missing"))
+            };
         }
         self.compare()
     }
@@ -143,7 +177,10 @@ impl<'a> Parser<'a> {
         self.take("[");
         while self.take("(") || self.take("[") {
             let (name, sign) = (self.item()?, self.item()?);
-            let (_, operator) = OPERATORS.iter().find(|(known, _)| *known == sign).ok_or_else(|| self.wrong(FORM))?;
+            let (_, operator) = OPERATORS
+                .iter()
+                .find(|(known, _)| *known == sign)
+                .ok_or_else(|| self.wrong(FORM))?;
             let value = self.item()?;
             all.push(self.comparison(&name, *operator, &value)?);
             if !self.take(")") && !self.take("]") {
@@ -151,7 +188,11 @@ impl<'a> Parser<'a> {
             }
             self.take(",");
         }
-        if self.take("]") && self.rest().is_empty() { Ok(Condition::All(all)) } else { Err(self.wrong(FORM)) }
+        if self.take("]") && self.rest().is_empty() {
+            Ok(Condition::All(all))
+        } else {
+            Err(self.wrong(FORM))
+        }
     }
 
     fn item(&mut self) -> Result<String, MetadataError> {
@@ -168,7 +209,8 @@ impl<'a> Parser<'a> {
             let after = bare.trim_start_matches(|c: char| c.is_alphanumeric() || "_-.".contains(c));
             rest.split_at(rest.len() - after.len())
         });
-        let Some((sign, operator)) = OPERATORS.iter().find(|(sign, _)| after.starts_with(sign)) else {
+        let Some((sign, operator)) = OPERATORS.iter().find(|(sign, _)| after.starts_with(sign))
+        else {
             let text = self.value(ends)?;
             return self.comparison("text", Some(Operator::Words), &text);
         };
@@ -186,7 +228,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Compares every field that `name` may mean. No operator stands for `!=`.
-    fn comparison(&self, name: &str, operator: Option<Operator>, value: &str) -> Result<Condition, MetadataError> {
+    fn comparison(
+        &self,
+        name: &str,
+        operator: Option<Operator>,
+        value: &str,
+    ) -> Result<Condition, MetadataError> {
         let (mut any, mut error) = (Vec::new(), None);
         for field in fields(&name.to_lowercase(), value) {
             for value in spellings(value, operator) {
@@ -201,19 +248,34 @@ impl<'a> Parser<'a> {
             (1, _) => any.remove(0),
             _ => Condition::Any(any),
         };
-        Ok(if operator.is_some() { condition } else { Condition::Not(Box::new(condition)) })
+        Ok(if operator.is_some() {
+            condition
+        } else {
+            Condition::Not(Box::new(condition))
+        })
     }
 
-    fn of_field(&self, field: Field, operator: Operator, text: String) -> Result<Condition, MetadataError> {
+    fn of_field(
+        &self,
+        field: Field,
+        operator: Operator,
+        text: String,
+    ) -> Result<Condition, MetadataError> {
         if operator == Operator::Words {
             if words(&text).next().is_none() {
                 return Err(self.wrong(format!("'{text}' has no word to search for")));
             }
-            return Ok(Condition::Compare { field, operator, text, number: None });
+            return Ok(Condition::Compare {
+                field,
+                operator,
+                text,
+                number: None,
+            });
         }
         let text = match (&field, text) {
             (Field::Cid, text) => {
-                as_v1(&cid::parse(&text).map_err(|_| self.wrong(format!("'{text}' is no CID")))?).to_string()
+                as_v1(&cid::parse(&text).map_err(|_| self.wrong(format!("'{text}' is no CID")))?)
+                    .to_string()
             }
             (Field::Author, text) => text,
             (_, text) => text.to_lowercase(),
@@ -223,9 +285,12 @@ impl<'a> Parser<'a> {
         let is_spelling = !compares && matches!(field, Field::Property(_)) && text.contains('.');
         let number = self.number(&field, &text).filter(|_| !is_spelling);
         // Only where a number is needed: after `=`, 12e3 may be a code.
-        let number = number.or_else(|| Number::parse(&text, 1).filter(|_| compares && field != Field::Time));
-        let is_day = matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
-        if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time) {
+        let number =
+            number.or_else(|| Number::parse(&text, 1).filter(|_| compares && field != Field::Time));
+        let is_day =
+            matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
+        if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time)
+        {
             return Err(self.wrong(match field {
                 Field::Time => "a time is written as 2026-12-31, 2026-12-31T10:00:00Z or, back from now, as 12h or 7d",
                 Field::Property(_) => "a number is needed, such as 100 or 10MiB, or a day such as 2026-12-31",
@@ -235,7 +300,12 @@ impl<'a> Parser<'a> {
         if field == Field::Time && !compares {
             return Err(self.wrong("times are compared by <, <=, > and >="));
         }
-        Ok(Condition::Compare { field, operator, text, number })
+        Ok(Condition::Compare {
+            field,
+            operator,
+            text,
+            number,
+        })
     }
 
     /// A value in quotes, or up to the next character that `ends` it.
@@ -244,7 +314,9 @@ impl<'a> Parser<'a> {
         let (value, after) = match (quoted(rest), rest.find(ends).unwrap_or(rest.len())) {
             (Some(found), _) => found,
             (None, 0) => return Err(self.wrong("a value is missing")),
-            (None, _) if rest.starts_with('"') => return Err(self.wrong("a closing '\"' is missing")),
+            (None, _) if rest.starts_with('"') => {
+                return Err(self.wrong("a closing '\"' is missing"));
+            }
             (None, end) => rest.split_at(end),
         };
         self.at = self.text.len() - after.len();
@@ -252,7 +324,9 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&self, field: &Field, text: &str) -> Option<Number> {
-        let digits = text.find(|c: char| !c.is_ascii_digit() && !"-.".contains(c)).unwrap_or(text.len());
+        let digits = text
+            .find(|c: char| !c.is_ascii_digit() && !"-.".contains(c))
+            .unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
         if *field != Field::Time {
             let factor = match unit {
@@ -274,13 +348,24 @@ impl<'a> Parser<'a> {
             _ => {
                 let text = text.to_uppercase();
                 // A day alone is its midnight.
-                let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+                let in_utc = || {
+                    TimeZone::UTC
+                        .to_timestamp(text.parse::<DateTime>().ok()?)
+                        .ok()
+                };
                 let at = text.parse::<Timestamp>().ok().or_else(in_utc)?;
                 return Some(at.as_millisecond().into());
             }
         };
-        let ago = number.parse::<i64>().ok()?.checked_mul(seconds)?.checked_mul(1_000)?;
-        i64::try_from(self.now_ms).ok()?.checked_sub(ago).map(Number::from)
+        let ago = number
+            .parse::<i64>()
+            .ok()?
+            .checked_mul(seconds)?
+            .checked_mul(1_000)?;
+        i64::try_from(self.now_ms)
+            .ok()?
+            .checked_sub(ago)
+            .map(Number::from)
     }
 }
 
@@ -289,7 +374,9 @@ fn quoted(text: &str) -> Option<(&str, &str)> {
     const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
     QUOTES.into_iter().find_map(|(open, close)| {
         let inner = text.strip_prefix(open)?;
-        let mut splits = inner.match_indices(close).map(|(at, mark)| (&inner[..at], &inner[at + mark.len()..]));
+        let mut splits = inner
+            .match_indices(close)
+            .map(|(at, mark)| (&inner[..at], &inner[at + mark.len()..]));
         // Within a word it is an apostrophe.
         splits.find(|(_, after)| open == '"' || !after.starts_with(char::is_alphanumeric))
     })
@@ -317,8 +404,16 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
         Some(Part::DerivedFrom | Part::Locations) | None => return vec![property],
     };
     // A record has `tags`, and a condition is about one `tag`.
-    let is_alias = if field == Field::Tag { name == "tags" } else { Part::aliased(name).is_some() };
-    if is_alias { vec![field, property] } else { vec![field] }
+    let is_alias = if field == Field::Tag {
+        name == "tags"
+    } else {
+        Part::aliased(name).is_some()
+    };
+    if is_alias {
+        vec![field, property]
+    } else {
+        vec![field]
+    }
 }
 
 /// A text as given, with composed accents as keyboards type them, and with separate ones as macOS names files.
@@ -348,7 +443,11 @@ mod tests {
         assert_eq!(read("tag!=x"), read("not tag=x"));
         assert_eq!(read(""), Condition::All(Vec::new()));
         assert_eq!(read("tag=\"A b\""), read("TAG=\"a B\""));
-        assert_eq!(read("order"), read("\"order\""), "a word that begins with an operator");
+        assert_eq!(
+            read("order"),
+            read("\"order\""),
+            "a word that begins with an operator"
+        );
     }
 
     #[test]
@@ -362,8 +461,16 @@ mod tests {
         assert_eq!(number("pages>=7"), 7);
         assert_eq!(number("time>7d"), 3 * DAY as i64);
         assert_eq!(number("time<1970-01-03"), 2 * DAY as i64);
-        for time in ["1970-01-03T00:00:01Z", "1970-01-03T00:00:01", "\"1970-01-03 00:00:01\""] {
-            assert_eq!(number(&format!("time<{time}")), 2 * DAY as i64 + 1_000, "{time}");
+        for time in [
+            "1970-01-03T00:00:01Z",
+            "1970-01-03T00:00:01",
+            "\"1970-01-03 00:00:01\"",
+        ] {
+            assert_eq!(
+                number(&format!("time<{time}")),
+                2 * DAY as i64 + 1_000,
+                "{time}"
+            );
         }
     }
 
@@ -383,12 +490,18 @@ mod tests {
         ] {
             match condition(text, 0) {
                 Err(MetadataError::Query { at: found, reason }) => {
-                    assert!(found == at && reason.contains(why), "{text}: {found}: {reason}");
+                    assert!(
+                        found == at && reason.contains(why),
+                        "{text}: {found}: {reason}"
+                    );
                 }
                 other => panic!("{text}: {other:?}"),
             }
         }
-        assert!(condition(&"(".repeat(1_000), 0).is_err() && condition(&"not ".repeat(1_000), 0).is_err());
+        assert!(
+            condition(&"(".repeat(1_000), 0).is_err()
+                && condition(&"not ".repeat(1_000), 0).is_err()
+        );
         assert!(condition(&"a ".repeat(3_000), 0).is_err());
     }
 }

@@ -62,27 +62,50 @@ fn number_term(kind: Kind, name: &str, number: i64) -> Vec<u8> {
 fn text_term(kind: Kind, text: &str) -> Vec<u8> {
     let mut term = Vec::with_capacity(text.len().min(MAX_TERM_BYTES) + 10);
     term.push(kind as u8);
-    term.extend(text.to_lowercase().bytes().take(MAX_TERM_BYTES).map(|byte| byte.max(1)));
+    term.extend(
+        text.to_lowercase()
+            .bytes()
+            .take(MAX_TERM_BYTES)
+            .map(|byte| byte.max(1)),
+    );
     term.push(0);
     term
 }
 
 /// The terms of an entry, each once. Removed records have none.
 pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
-    let Some(record) = &entry.record else { return Vec::new() };
+    let Some(record) = &entry.record else {
+        return Vec::new();
+    };
     let mut out = Vec::with_capacity(24);
-    out.extend([author_term(&entry.author), hash_term(Kind::Cid, cid_hash(&entry.cid))]);
+    out.extend([
+        author_term(&entry.author),
+        hash_term(Kind::Cid, cid_hash(&entry.cid)),
+    ]);
     out.extend(record.tags.iter().map(|tag| text_term(Kind::Tag, tag)));
-    for (kind, text) in [(Kind::Type, &record.media_type), (Kind::Name, &record.name), (Kind::Creator, &record.creator)]
-    {
+    for (kind, text) in [
+        (Kind::Type, &record.media_type),
+        (Kind::Name, &record.name),
+        (Kind::Creator, &record.creator),
+    ] {
         out.extend(text.iter().map(|text| text_term(kind, text)));
     }
     for (name, value) in &record.properties {
         out.push(text_term(Kind::Property, &format!("{name}={value}")));
         out.extend(Number::of(value).map(|number| number_term(Kind::Number, name, number.floor)));
     }
-    out.extend(Field::Size.numbers(entry).iter().map(|size| number_term(Kind::Size, "", size.floor)));
-    out.extend(record.texts().flat_map(|text| words(text)).map(|word| text_term(Kind::Word, &word)));
+    out.extend(
+        Field::Size
+            .numbers(entry)
+            .iter()
+            .map(|size| number_term(Kind::Size, "", size.floor)),
+    );
+    out.extend(
+        record
+            .texts()
+            .flat_map(|text| words(text))
+            .map(|word| text_term(Kind::Word, &word)),
+    );
     out.sort_unstable();
     out.dedup();
     out
@@ -113,7 +136,11 @@ impl Scan {
         let kept = last.iter().rposition(|byte| *byte != u8::MAX).unwrap_or(0);
         let mut after = last[..=kept].to_vec();
         after[kept] += 1;
-        Scan::Terms { cost: first[0] + 10 * u8::from(wide), range: first..after, about }
+        Scan::Terms {
+            cost: first[0] + 10 * u8::from(wide),
+            range: first..after,
+            about,
+        }
     }
 
     fn cost(&self) -> u8 {
@@ -127,18 +154,30 @@ impl Scan {
 
 impl fmt::Display for Scan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let joined = |scans: &[Scan], by| scans.iter().map(Scan::to_string).collect::<Vec<_>>().join(by);
+        let joined = |scans: &[Scan], by| {
+            scans
+                .iter()
+                .map(Scan::to_string)
+                .collect::<Vec<_>>()
+                .join(by)
+        };
         match self {
             Scan::Terms { about, .. } => f.write_str(about),
             Scan::Union(scans) => write!(f, "({})", joined(scans, " or ")),
-            Scan::Intersection(first, others) => write!(f, "{first} and {}", joined(others, " and ")),
+            Scan::Intersection(first, others) => {
+                write!(f, "{first} and {}", joined(others, " and "))
+            }
         }
     }
 }
 
 /// The scan that finds the fewest candidates, as far as the query alone tells.
 pub fn choose(condition: &Condition) -> Scan {
-    let about = if times(condition) == (0..=u64::MAX) { "all records" } else { "time" };
+    let about = if times(condition) == (0..=u64::MAX) {
+        "all records"
+    } else {
+        "time"
+    };
     // Every record has one author.
     let any = [Kind::Author as u8];
     indexed(condition).unwrap_or_else(|| Scan::between(any.into(), &any, about.into(), true))
@@ -147,10 +186,15 @@ pub fn choose(condition: &Condition) -> Scan {
 /// The times in which matching records were written, in milliseconds. Every row of the index has its record's.
 pub fn times(condition: &Condition) -> RangeInclusive<u64> {
     match condition {
-        Condition::All(all) => {
-            all.iter().map(times).fold(0..=u64::MAX, |a, b| *a.start().max(b.start())..=*a.end().min(b.end()))
-        }
-        Condition::Compare { field: Field::Time, operator, number: Some(ms), .. } => {
+        Condition::All(all) => all.iter().map(times).fold(0..=u64::MAX, |a, b| {
+            *a.start().max(b.start())..=*a.end().min(b.end())
+        }),
+        Condition::Compare {
+            field: Field::Time,
+            operator,
+            number: Some(ms),
+            ..
+        } => {
             let (least, most) = bounds(&Field::Time, *operator, *ms);
             least.max(0) as u64..=most.max(0) as u64
         }
@@ -163,7 +207,9 @@ fn bounds(field: &Field, operator: Operator, number: Number) -> (i64, i64) {
     let floor = number.floor;
     match operator {
         Operator::Less if number == floor.into() => (i64::MIN, floor.saturating_sub(1)),
-        Operator::Greater if !matches!(field, Field::Property(_)) => (floor.saturating_add(1), i64::MAX),
+        Operator::Greater if !matches!(field, Field::Property(_)) => {
+            (floor.saturating_add(1), i64::MAX)
+        }
         Operator::Less | Operator::LessOrEqual => (i64::MIN, floor),
         Operator::Greater | Operator::GreaterOrEqual => (floor, i64::MAX),
         Operator::Equal => (floor, floor),
@@ -174,15 +220,28 @@ fn bounds(field: &Field, operator: Operator, number: Number) -> (i64, i64) {
 fn indexed(condition: &Condition) -> Option<Scan> {
     match condition {
         Condition::All(all) => intersection(all.iter().filter_map(indexed).collect()),
-        Condition::Any(any) => any.iter().map(indexed).collect::<Option<_>>().map(Scan::Union),
+        Condition::Any(any) => any
+            .iter()
+            .map(indexed)
+            .collect::<Option<_>>()
+            .map(Scan::Union),
         Condition::Not(_) => None,
-        Condition::Compare { field, operator, text, number } => compare(field, *operator, text, *number),
+        Condition::Compare {
+            field,
+            operator,
+            text,
+            number,
+        } => compare(field, *operator, text, *number),
     }
 }
 
 fn intersection(mut scans: Vec<Scan>) -> Option<Scan> {
     scans.sort_by_key(Scan::cost);
-    if scans.len() < 2 { scans.pop() } else { Some(Scan::Intersection(Box::new(scans.remove(0)), scans)) }
+    if scans.len() < 2 {
+        scans.pop()
+    } else {
+        Some(Scan::Intersection(Box::new(scans.remove(0)), scans))
+    }
 }
 
 /// The term of a text, or those that begin with what is before its first `*`.
@@ -196,13 +255,22 @@ fn pattern(kind: Kind, text: &str, about: String) -> Scan {
 }
 
 fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>) -> Option<Scan> {
-    let exact = |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
+    let exact =
+        |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
     let numbers = |kind, name: &str, about: &str| {
         let (least, most) = bounds(field, operator, number?);
-        Some(Scan::between(number_term(kind, name, least), &number_term(kind, name, most), about.into(), least < most))
+        Some(Scan::between(
+            number_term(kind, name, least),
+            &number_term(kind, name, most),
+            about.into(),
+            least < most,
+        ))
     };
     Some(match (field, operator) {
-        (Field::Cid, Operator::Equal) => exact(hash_term(Kind::Cid, cid_hash(&id_text::decode(text).ok()?)), "cid"),
+        (Field::Cid, Operator::Equal) => exact(
+            hash_term(Kind::Cid, cid_hash(&id_text::decode(text).ok()?)),
+            "cid",
+        ),
         (Field::Author, Operator::Equal) => match id_text::decode(text) {
             Ok(author) => exact(author_term(&author), "author"),
             // No record has this term.
@@ -211,16 +279,27 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
         (Field::Name, Operator::Equal) => pattern(Kind::Name, text, format!("name {text}")),
         (Field::Tag, Operator::Equal) => pattern(Kind::Tag, text, format!("tag {text}")),
         (Field::Type, Operator::Equal) => pattern(Kind::Type, text, format!("type {text}")),
-        (Field::Creator, Operator::Equal) => pattern(Kind::Creator, text, format!("creator {text}")),
+        (Field::Creator, Operator::Equal) => {
+            pattern(Kind::Creator, text, format!("creator {text}"))
+        }
         (Field::Property(name), Operator::Equal) => {
-            let texts = pattern(Kind::Property, &format!("{name}={text}"), format!("{name} {text}"));
+            let texts = pattern(
+                Kind::Property,
+                &format!("{name}={text}"),
+                format!("{name} {text}"),
+            );
             match numbers(Kind::Number, name, name) {
                 Some(numbers) => Scan::Union(vec![texts, numbers]),
                 None => texts,
             }
         }
         (
-            Field::Text | Field::Name | Field::Title | Field::Description | Field::Creator | Field::Tag,
+            Field::Text
+            | Field::Name
+            | Field::Title
+            | Field::Description
+            | Field::Creator
+            | Field::Tag,
             Operator::Words,
         ) => {
             let mut all: Vec<String> = words(text).collect();
@@ -229,7 +308,11 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
             }
             // The longest word is in the fewest records.
             all.sort_by_key(|word| std::cmp::Reverse(word.len()));
-            intersection(all.iter().map(|word| pattern(Kind::Word, word, format!("word {word}"))).collect())?
+            intersection(
+                all.iter()
+                    .map(|word| pattern(Kind::Word, word, format!("word {word}")))
+                    .collect(),
+            )?
         }
         (_, Operator::Words) => return None,
         (Field::Size, _) => numbers(Kind::Size, "", "size")?,

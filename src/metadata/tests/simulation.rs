@@ -42,8 +42,11 @@ fn peer(replica: &Replica) -> PeerId {
 async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSyncs) -> (bool, bool) {
     let ((near, far), received) = (tokio::io::duplex(64 * 1024), Cell::new(false));
     let calling = caller.compare(peer(called), near.compat(), in_vain, false);
-    let (new, ()) =
-        tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || received.set(true))).unwrap();
+    let (new, ()) = tokio::try_join!(
+        calling,
+        called.answer(peer(caller), far.compat(), || received.set(true))
+    )
+    .unwrap();
     (new > 0, received.get())
 }
 
@@ -55,24 +58,42 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     let folders: Vec<_> = (0..MEMBERS).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut members: Vec<_> = folders.iter().map(|folder| replica(new(folder))).collect();
     let mut in_vain = vec![FruitlessSyncs::new(); MEMBERS];
-    let mut due: Vec<u64> = (0..MEMBERS).map(|_| random.random_range(0..4_000)).collect();
+    let mut due: Vec<u64> = (0..MEMBERS)
+        .map(|_| random.random_range(0..4_000))
+        .collect();
     let (mut gossip, mut expected) = (Vec::<(u64, usize, Message)>::new(), BTreeMap::new());
     for now in (0..).step_by(STEP_MS as usize) {
         let reachable = |from: usize| -> Vec<usize> {
-            (0..MEMBERS).filter(|to| *to != from && (!SPLIT_MS.contains(&now) || to % 3 == from % 3)).collect()
+            (0..MEMBERS)
+                .filter(|to| *to != from && (!SPLIT_MS.contains(&now) || to % 3 == from % 3))
+                .collect()
         };
         if now < SPLIT_MS.end && random.random_bool(0.15) {
-            let (author, about) = (random.random_range(0..MEMBERS), cid(&random.random_range(0..3).to_string()));
-            let written = random.random_bool(0.8).then(|| record(&now.to_string(), &[], now));
+            let (author, about) = (
+                random.random_range(0..MEMBERS),
+                cid(&random.random_range(0..3).to_string()),
+            );
+            let written = random
+                .random_bool(0.8)
+                .then(|| record(&now.to_string(), &[], now));
             let clock = start_ms + now - HOUR_MS + HOUR_MS * random.random_range(0..3u64);
-            let entries = members[author].metadata.put_at(vec![(about, written.clone())], clock).await.unwrap();
+            let entries = members[author]
+                .metadata
+                .put_at(vec![(about, written.clone())], clock)
+                .await
+                .unwrap();
             expected.insert((peer(&members[author]), about), written);
             if random.random_bool(0.2) {
                 // It restarts before it has published the entry.
-                members[author] = replica(Metadata::new(members[author].metadata.inner.repo.clone()));
+                members[author] =
+                    replica(Metadata::new(members[author].metadata.inner.repo.clone()));
                 in_vain[author].clear();
             } else {
-                let message = members[author].messages(|_| Ok(entries)).await.unwrap().remove(0);
+                let message = members[author]
+                    .messages(|_| Ok(entries))
+                    .await
+                    .unwrap()
+                    .remove(0);
                 for to in reachable(author) {
                     for _ in 0..[0, 1, 1, 1, 2][random.random_range(0..5)] {
                         gossip.push((now + random.random_range(0..3_000), to, message.clone()));
@@ -81,20 +102,32 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
             }
         }
         for (_, to, message) in gossip.extract_if(.., |(at, ..)| *at <= now) {
-            assert!(members[to].take(message, Some(start_ms + now)).await.unwrap().refusal.is_none());
+            assert!(
+                members[to]
+                    .take(message, Some(start_ms + now))
+                    .await
+                    .unwrap()
+                    .refusal
+                    .is_none()
+            );
         }
         for caller in 0..MEMBERS {
             if due[caller] <= now {
                 let others = reachable(caller);
                 let called = others[random.random_range(0..others.len())];
-                let (got, gave) = compare(&members[caller], &members[called], &mut in_vain[caller]).await;
-                due[caller] = now + (COMPARISON + pause(got.then_some(COMPARISON), random.random())).as_millis() as u64;
+                let (got, gave) =
+                    compare(&members[caller], &members[called], &mut in_vain[caller]).await;
+                due[caller] = now
+                    + (COMPARISON + pause(got.then_some(COMPARISON), random.random())).as_millis()
+                        as u64;
                 if gave {
                     due[called] = due[called].min(now + (COMPARISON + NEXT).as_millis() as u64);
                 }
             }
         }
-        let Some(healed_ms) = now.checked_sub(SPLIT_MS.end) else { continue };
+        let Some(healed_ms) = now.checked_sub(SPLIT_MS.end) else {
+            continue;
+        };
         let mut digests = HashSet::new();
         for member in &members {
             digests.insert(member.metadata.totals().await.unwrap().digest);
@@ -104,13 +137,31 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
             println!("SEED={seed}: the same records {healed_ms} ms after the split");
             break;
         }
-        assert!(healed_ms < 10_000, "SEED={seed}: {} different sets of records", digests.len());
+        assert!(
+            healed_ms < 10_000,
+            "SEED={seed}: {} different sets of records",
+            digests.len()
+        );
     }
     expected.retain(|_, record| record.is_some());
     for member in &members {
-        let found = member.metadata.find(Query { limit: 1_000, ..Query::parse("", 0).unwrap() }).await.unwrap();
-        let held: BTreeMap<_, _> = found.entries.into_iter().map(|e| ((e.author, e.cid), e.record)).collect();
-        assert!(held == expected, "SEED={seed}: the last write of each author wins");
+        let found = member
+            .metadata
+            .find(Query {
+                limit: 1_000,
+                ..Query::parse("", 0).unwrap()
+            })
+            .await
+            .unwrap();
+        let held: BTreeMap<_, _> = found
+            .entries
+            .into_iter()
+            .map(|e| ((e.author, e.cid), e.record))
+            .collect();
+        assert!(
+            held == expected,
+            "SEED={seed}: the last write of each author wins"
+        );
     }
 }
 
@@ -126,14 +177,19 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
         let stamped = records(1_000).map(|record| (record, Stamp::default()));
         let entries = signature::sign(&Keypair::generate_ed25519(), stamped).unwrap();
         for (member, entries) in [(&caller, entries.clone()), (&called, entries)] {
-            member.metadata.with(|store| store.insert(entries, &[], Durability::Lazy)).await.unwrap();
+            member
+                .metadata
+                .with(|store| store.insert(entries, &[], Durability::Lazy))
+                .await
+                .unwrap();
         }
     }
     // A summary with a random salt fails about once in 400 comparisons, which then take more steps.
     for _ in 0..3 {
         let mut payload = 0;
         for member in [&caller, &called] {
-            payload += cbor::to_vec(&member.metadata.put(records(50).collect()).await.unwrap()).len();
+            payload +=
+                cbor::to_vec(&member.metadata.put(records(50).collect()).await.unwrap()).len();
         }
         let ((near, far), traffic) = (tokio::io::duplex(64 * 1024), RefCell::new(Vec::new()));
         let near = InspectWriter::new(near, |bytes| traffic.borrow_mut().push((true, bytes.len())));
@@ -141,11 +197,19 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
         let mut in_vain = FruitlessSyncs::new();
         let calling = caller.compare(peer(&called), near.compat(), &mut in_vain, false);
         tokio::try_join!(calling, called.answer(peer(&caller), far.compat(), || ())).unwrap();
-        assert_eq!(caller.metadata.totals().await.unwrap(), called.metadata.totals().await.unwrap());
+        assert_eq!(
+            caller.metadata.totals().await.unwrap(),
+            called.metadata.totals().await.unwrap()
+        );
         let traffic = traffic.into_inner();
         let bytes = traffic.iter().map(|(_, bytes)| bytes).sum::<usize>() - payload;
-        let round_trips = traffic.chunk_by(|one, next| one.0 == next.0).count().div_ceil(2);
-        println!("{shared} shared records: {round_trips} round trips, {bytes} bytes besides {payload} of records");
+        let round_trips = traffic
+            .chunk_by(|one, next| one.0 == next.0)
+            .count()
+            .div_ceil(2);
+        println!(
+            "{shared} shared records: {round_trips} round trips, {bytes} bytes besides {payload} of records"
+        );
         if round_trips <= 2 && bytes <= 16 * 1024 {
             return;
         }
@@ -159,19 +223,34 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
     let [wrong, right] = folders.each_ref().map(|folder| replica(new(folder)));
     let one = |name: &str| vec![(cid(name), Some(record(name, &[], 1)))];
     for (name, hours) in [("taken", 1), ("refused", 48)] {
-        wrong.metadata.put_at(one(name), time::unix_ms() + hours * HOUR_MS).await.unwrap();
+        wrong
+            .metadata
+            .put_at(one(name), time::unix_ms() + hours * HOUR_MS)
+            .await
+            .unwrap();
     }
     right.metadata.put(one("own")).await.unwrap();
-    assert_eq!(compare(&wrong, &right, &mut FruitlessSyncs::new()).await, (true, true));
+    assert_eq!(
+        compare(&wrong, &right, &mut FruitlessSyncs::new()).await,
+        (true, true)
+    );
     assert_eq!(right.metadata.totals().await.unwrap().records, 2);
     assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
     // The clock is right again.
     wrong.metadata.put(one("after")).await.unwrap();
-    wrong.metadata.put(vec![(cid("taken"), None), (cid("refused"), None)]).await.unwrap();
+    wrong
+        .metadata
+        .put(vec![(cid("taken"), None), (cid("refused"), None)])
+        .await
+        .unwrap();
     compare(&wrong, &right, &mut FruitlessSyncs::new()).await;
     for member in [&wrong, &right] {
         for (name, records) in [("after", 1), ("taken", 0), ("refused", 0)] {
-            assert_eq!(member.metadata.get(cid(name)).await.unwrap().len(), records, "{name}");
+            assert_eq!(
+                member.metadata.get(cid(name)).await.unwrap().len(),
+                records,
+                "{name}"
+            );
         }
     }
 }
@@ -181,18 +260,35 @@ async fn a_member_that_is_far_behind_is_sent_only_what_it_asks_for() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [ahead, behind] = folders.each_ref().map(|folder| replica(new(folder)));
     for (member, count) in [(&ahead, 1_100), (&behind, 1)] {
-        member.metadata.put((0..count).map(|n| (cid(&n.to_string()), None)).collect()).await.unwrap();
+        member
+            .metadata
+            .put((0..count).map(|n| (cid(&n.to_string()), None)).collect())
+            .await
+            .unwrap();
     }
-    assert_eq!(compare(&ahead, &behind, &mut FruitlessSyncs::new()).await, (false, false));
-    assert_eq!(compare(&behind, &ahead, &mut FruitlessSyncs::new()).await, (true, true));
-    assert_eq!(behind.metadata.totals().await.unwrap(), ahead.metadata.totals().await.unwrap());
+    assert_eq!(
+        compare(&ahead, &behind, &mut FruitlessSyncs::new()).await,
+        (false, false)
+    );
+    assert_eq!(
+        compare(&behind, &ahead, &mut FruitlessSyncs::new()).await,
+        (true, true)
+    );
+    assert_eq!(
+        behind.metadata.totals().await.unwrap(),
+        ahead.metadata.totals().await.unwrap()
+    );
 }
 
 #[tokio::test]
 async fn a_comparison_that_is_cut_off_has_brought_records() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [ahead, behind] = folders.each_ref().map(|folder| replica(new(folder)));
-    ahead.metadata.put((0..3_000).map(|n| (cid(&n.to_string()), None)).collect()).await.unwrap();
+    ahead
+        .metadata
+        .put((0..3_000).map(|n| (cid(&n.to_string()), None)).collect())
+        .await
+        .unwrap();
     // Less than all ids and one message of records.
     let ((near, far), bytes) = (tokio::io::duplex(64 * 1024), 140_000);
     let (reader, writer) = tokio::io::split(near);

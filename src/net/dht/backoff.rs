@@ -10,7 +10,10 @@ use std::{
 
 use crate::base::{PeerId, backoff::Backoff};
 
-const BACKOFF: Backoff = Backoff { base: Duration::from_secs(2), max: Duration::from_secs(60) };
+const BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(2),
+    max: Duration::from_secs(60),
+};
 /// The most servers in the list; the one whose backoff ends first is evicted.
 const MAX_SERVERS: usize = 1024;
 
@@ -24,13 +27,21 @@ impl ServerBackoff {
         if self.skips(&peer, now) {
             return;
         }
-        let failures = self.0.remove(&peer).map_or(1, |(failures, _)| failures.saturating_add(1));
+        let failures = self
+            .0
+            .remove(&peer)
+            .map_or(1, |(failures, _)| failures.saturating_add(1));
         if self.0.len() >= MAX_SERVERS
-            && let Some(first) = self.0.iter().min_by_key(|(_, (_, until))| *until).map(|(peer, _)| *peer)
+            && let Some(first) = self
+                .0
+                .iter()
+                .min_by_key(|(_, (_, until))| *until)
+                .map(|(peer, _)| *peer)
         {
             self.0.remove(&first);
         }
-        self.0.insert(peer, (failures, now + BACKOFF.wait(failures, 0.0)));
+        self.0
+            .insert(peer, (failures, now + BACKOFF.wait(failures, 0.0)));
     }
 
     /// Ends the backoff of a server.

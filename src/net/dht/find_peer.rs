@@ -24,17 +24,27 @@ impl<R: Remote> Kademlia<R> {
         let _disclosed = self.disclose(&peer.to_bytes());
         let (mut addrs, mut answers) = (Vec::new(), 0);
         {
-            let ((to_dial, named), addrs, answers) = (mpsc::channel(MAX_ADDRESSES), &mut addrs, &mut answers);
+            let ((to_dial, named), addrs, answers) =
+                (mpsc::channel(MAX_ADDRESSES), &mut addrs, &mut answers);
             let on_answer = move |_, answer: &Message| {
                 *answers += 1;
                 let found = wire::peers(&answer.closer_peers).find(|(who, _)| *who == peer);
-                let mut new = self.remote.admitted(found.map(|(_, addrs)| addrs).unwrap_or_default());
+                let mut new = self
+                    .remote
+                    .admitted(found.map(|(_, addrs)| addrs).unwrap_or_default());
                 new.retain(|address| !addrs.contains(address));
-                if !new.is_empty() && addrs.len() < MAX_ADDRESSES && to_dial.try_send(new.clone()).is_ok() {
+                if !new.is_empty()
+                    && addrs.len() < MAX_ADDRESSES
+                    && to_dial.try_send(new.clone()).is_ok()
+                {
                     addrs.splice(..0, new);
                 }
                 let is_found = !addrs.is_empty() && self.remote.is_connected(&peer);
-                if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                if is_found {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             };
             let request = wire::request(MessageType::FindNode, &peer.to_bytes());
             let lookup = pin!(self.walk(request, Some(peer), on_answer));

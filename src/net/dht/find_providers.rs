@@ -40,11 +40,16 @@ struct FoundProviders {
 
 impl FoundProviders {
     fn has(&self, peer: &PeerId) -> bool {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner).contains(peer)
+        self.reported
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(peer)
     }
 
     fn without_address(&self) -> MutexGuard<'_, HashMap<PeerId, PeerId>> {
-        self.without_address.lock().unwrap_or_else(PoisonError::into_inner)
+        self.without_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reports a provider unless it was reported before; breaks at the limit.
@@ -52,7 +57,10 @@ impl FoundProviders {
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = record.peer;
         // A slow receiver misses providers; it never stalls the search.
-        if reported.len() < self.limit && !reported.contains(&peer) && self.to.try_send(record).is_ok() {
+        if reported.len() < self.limit
+            && !reported.contains(&peer)
+            && self.to.try_send(record).is_ok()
+        {
             reported.insert(peer);
         }
         if reported.len() < self.limit {
@@ -81,19 +89,37 @@ pub(super) async fn providers<R: Remote>(
     to: mpsc::Sender<ProviderRecord>,
 ) {
     let (reported, without_address, enough) = Default::default();
-    let found = &FoundProviders { reported, without_address, limit, to, enough };
+    let found = &FoundProviders {
+        reported,
+        without_address,
+        limit,
+        to,
+        enough,
+    };
     let Some(first) = dhts.first() else { return };
-    let (records, mut stored) = (first.records.providers().of(key, time::unix_ms()), Vec::new());
+    let (records, mut stored) = (
+        first.records.providers().of(key, time::unix_ms()),
+        Vec::new(),
+    );
     for (peer, addrs) in records {
-        let mut record = ProviderRecord { peer, addrs, from: first.local };
+        let mut record = ProviderRecord {
+            peer,
+            addrs,
+            from: first.local,
+        };
         if !complete(first, &mut record) {
             stored.push(record);
         } else if found.report(record).is_break() {
             return;
         }
     }
-    let Ok(_permit) = permits.acquire().await else { return };
-    let searches = join_all(dhts.iter().map(|dht| search(dht, key, stored.clone(), found)));
+    let Ok(_permit) = permits.acquire().await else {
+        return;
+    };
+    let searches = join_all(
+        dhts.iter()
+            .map(|dht| search(dht, key, stored.clone(), found)),
+    );
     tokio::select! {
         () = found.enough.notified() => return,
         done = tokio::time::timeout(SEARCH_TIMEOUT, searches) => {
@@ -104,12 +130,21 @@ pub(super) async fn providers<R: Remote>(
     }
     // The caller may have another way to reach them.
     for (peer, from) in found.without_address().drain() {
-        let _ = found.report(ProviderRecord { peer, addrs: Vec::new(), from });
+        let _ = found.report(ProviderRecord {
+            peer,
+            addrs: Vec::new(),
+            from,
+        });
     }
 }
 
 /// Searches one DHT. `stored` are this node's records without addresses.
-async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], stored: Vec<ProviderRecord>, found: &FoundProviders) {
+async fn search<R: Remote>(
+    dht: &Kademlia<R>,
+    key: &[u8],
+    stored: Vec<ProviderRecord>,
+    found: &FoundProviders,
+) {
     let ((unknown, to_look_up), mut queued) = (mpsc::channel(MAX_PEER_LOOKUPS), HashSet::new());
     let mut on_provider = move |mut record: ProviderRecord| {
         if found.has(&record.peer) || record.peer == dht.local {
@@ -129,7 +164,11 @@ async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], stored: Vec<ProviderRe
     let lookup = async move {
         // It owns the queue of address lookups, which closes with this search.
         let mut on_answer = move |from, answer: &wire::Message| {
-            let record = |(peer, addrs)| ProviderRecord { peer, addrs: dht.remote.admitted(addrs), from };
+            let record = |(peer, addrs)| ProviderRecord {
+                peer,
+                addrs: dht.remote.admitted(addrs),
+                from,
+            };
             let mut records: Vec<_> = wire::peers(&answer.provider_peers).map(record).collect();
             // Servers may answer in a fixed order; a repeated search then begins with other providers.
             records.sort_by_cached_key(|record| (record.addrs.is_empty(), random::u64()));
@@ -137,8 +176,15 @@ async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], stored: Vec<ProviderRe
         };
         let request = wire::request(MessageType::GetProviders, key);
         let asked = dht.lookup(request.clone(), &mut on_answer).await;
-        let hubs = dht.remote.hubs().into_iter().filter(|hub| !asked.contains(hub));
-        let answers = hubs.map(|hub| dht.exchange(hub, vec![request.clone()]).map(move |answer| (hub, answer)));
+        let hubs = dht
+            .remote
+            .hubs()
+            .into_iter()
+            .filter(|hub| !asked.contains(hub));
+        let answers = hubs.map(|hub| {
+            dht.exchange(hub, vec![request.clone()])
+                .map(move |answer| (hub, answer))
+        });
         let mut answers: FuturesUnordered<_> = answers.collect();
         while let Some((hub, answer)) = answers.next().await {
             if answer.is_ok_and(|answer| on_answer(hub, &answer).is_break()) {
@@ -155,6 +201,8 @@ async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], stored: Vec<ProviderRe
             }
         }
     };
-    let look_up = ReceiverStream::new(to_look_up).for_each_concurrent(CONCURRENT_PEER_LOOKUPS, look_up).boxed();
+    let look_up = ReceiverStream::new(to_look_up)
+        .for_each_concurrent(CONCURRENT_PEER_LOOKUPS, look_up)
+        .boxed();
     futures::future::join(lookup, look_up).await;
 }

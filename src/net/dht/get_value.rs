@@ -28,14 +28,23 @@ impl<R: Remote> Kademlia<R> {
     /// The newest value of a key, and how many servers have answered. Close servers with an older one, or none, get it.
     pub(super) async fn get_value(&self, key: &[u8]) -> (Option<(Version, Bytes)>, usize) {
         let now = time::unix_ms();
-        let judged = |value: Bytes| validate(key, &value, now).ok().map(|version| (version, value));
+        let judged = |value: Bytes| {
+            validate(key, &value, now)
+                .ok()
+                .map(|version| (version, value))
+        };
         let mut newest = self.records.values().get(key, now).and_then(judged);
         let own = newest.as_ref().map(|(version, _)| *version);
         let mut found: Vec<(PeerId, Option<Version>)> = Vec::new();
         let mut on_answer = |server, answer: &wire::Message| {
-            let value = answer.record.as_ref().and_then(|record| judged(record.value.clone()));
+            let value = answer
+                .record
+                .as_ref()
+                .and_then(|record| judged(record.value.clone()));
             found.push((server, value.as_ref().map(|(version, _)| *version)));
-            if value.as_ref().map(|(version, _)| version) > newest.as_ref().map(|(version, _)| version) {
+            if value.as_ref().map(|(version, _)| version)
+                > newest.as_ref().map(|(version, _)| version)
+            {
                 newest = value;
             }
             ControlFlow::Continue(())
@@ -54,8 +63,13 @@ impl<R: Remote> Kademlia<R> {
             if own.is_some_and(|own| own < *version) {
                 let _ = self.records.values().put(key, value, now);
             }
-            let behind = |server: &PeerId| found.iter().any(|(who, known)| who == server && *known != Some(*version));
-            self.put_at(closest.into_iter().filter(behind).collect(), key, value).await;
+            let behind = |server: &PeerId| {
+                found
+                    .iter()
+                    .any(|(who, known)| who == server && *known != Some(*version))
+            };
+            self.put_at(closest.into_iter().filter(behind).collect(), key, value)
+                .await;
         }
         (newest, found.len())
     }
@@ -68,14 +82,27 @@ impl<R: Remote> Kademlia<R> {
 
     /// Lookups that skip the outsiders of a large DHT need not end at the same servers.
     fn hubs_for_values(&self) -> Vec<PeerId> {
-        if self.is_private() { self.remote.hubs() } else { Vec::new() }
+        if self.is_private() {
+            self.remote.hubs()
+        } else {
+            Vec::new()
+        }
     }
 
     async fn put_at(&self, servers: Vec<PeerId>, key: &[u8], value: &Bytes) -> usize {
         let mut request = wire::request(MessageType::PutValue, key);
-        request.record = Some(Record { key: request.key.clone(), value: value.clone(), ..Record::default() });
-        let stored = servers.into_iter().map(|server| self.exchange(server, vec![request.clone()]));
+        request.record = Some(Record {
+            key: request.key.clone(),
+            value: value.clone(),
+            ..Record::default()
+        });
+        let stored = servers
+            .into_iter()
+            .map(|server| self.exchange(server, vec![request.clone()]));
         let stored = stream::iter(stored).buffer_unordered(MAX_SERVERS);
-        stored.filter(|stored| std::future::ready(stored.is_ok())).count().await
+        stored
+            .filter(|stored| std::future::ready(stored.is_ok()))
+            .count()
+            .await
     }
 }

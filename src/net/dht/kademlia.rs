@@ -41,7 +41,11 @@ const MAX_PINGS: usize = 16;
 /// The peers around a node, as far as one DHT is concerned with them.
 pub(super) trait Remote: Send + Sync + 'static {
     /// Sends messages to a peer on one stream; returns the answer to the last.
-    fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>>;
+    fn exchange(
+        &self,
+        peer: PeerId,
+        messages: Vec<Message>,
+    ) -> BoxFuture<'_, Result<Message, NetError>>;
     /// Dials addresses that another peer has named; true when the peer is connected.
     fn connect(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> BoxFuture<'_, bool>;
     fn is_connected(&self, peer: &PeerId) -> bool;
@@ -80,11 +84,16 @@ pub(in super::super) struct Records {
 
 impl Records {
     pub(in super::super) fn new(providers: ProviderStore, values: ValueStore) -> Arc<Self> {
-        Arc::new(Records { providers: Mutex::new(providers), values: Mutex::new(values) })
+        Arc::new(Records {
+            providers: Mutex::new(providers),
+            values: Mutex::new(values),
+        })
     }
 
     pub(super) fn providers(&self) -> MutexGuard<'_, ProviderStore> {
-        self.providers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.providers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn values(&self) -> MutexGuard<'_, ValueStore> {
@@ -122,9 +131,21 @@ impl<R: Remote> Kademlia<R> {
     /// A DHT without servers; `diverse` limits how many of one IP network the routing table takes.
     pub(super) fn new(local: PeerId, remote: R, records: Arc<Records>, diverse: bool) -> Self {
         let table = Mutex::new(RoutingTable::new(&local, diverse));
-        let ((backoff, joined), provide_limits) = (Default::default(), ProvideLimits::new(remote.max_connections()));
+        let ((backoff, joined), provide_limits) = (
+            Default::default(),
+            ProvideLimits::new(remote.max_connections()),
+        );
         let provider_lookups = Semaphore::new(MAX_PROVIDER_LOOKUPS);
-        Kademlia { local, remote, records, table, backoff, joined, provide_limits, provider_lookups }
+        Kademlia {
+            local,
+            remote,
+            records,
+            table,
+            backoff,
+            joined,
+            provide_limits,
+            provider_lookups,
+        }
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, RoutingTable> {
@@ -141,13 +162,20 @@ impl<R: Remote> Kademlia<R> {
 
     /// On a private node, every key may be a CID or a name unless it is disclosed.
     fn may_see(&self, peer: &PeerId, key: &[u8]) -> bool {
-        self.remote.filter().is_none_or(|filter| filter.may_see_key(peer, key)) || key == self.local.to_bytes()
+        self.remote
+            .filter()
+            .is_none_or(|filter| filter.may_see_key(peer, key))
+            || key == self.local.to_bytes()
     }
 
     fn may_send(&self, peer: &PeerId, message: &Message) -> bool {
         let is_search = message.r#type == i32::from(MessageType::GetProviders);
         self.may_see(peer, &message.key)
-            || is_search && self.remote.filter().is_some_and(|filter| filter.may_search(peer, &message.key))
+            || is_search
+                && self
+                    .remote
+                    .filter()
+                    .is_some_and(|filter| filter.may_search(peer, &message.key))
     }
 
     pub(super) fn disclose(&self, key: &[u8]) -> Option<Disclosure> {
@@ -173,7 +201,12 @@ impl<R: Remote> Kademlia<R> {
         }
         let mut table = self.table();
         let first = table.is_empty();
-        if table.insert(peer, addrs.iter().find_map(address::ip), time::timer_now().into_std()) && first {
+        if table.insert(
+            peer,
+            addrs.iter().find_map(address::ip),
+            time::timer_now().into_std(),
+        ) && first
+        {
             self.joined.notify_one();
         }
     }
@@ -182,16 +215,26 @@ impl<R: Remote> Kademlia<R> {
     ///
     /// # Errors
     /// The reason, for the log: the stream is reset.
-    pub(super) fn answer(&self, from: PeerId, request: &Message) -> Result<Option<Message>, String> {
+    pub(super) fn answer(
+        &self,
+        from: PeerId,
+        request: &Message,
+    ) -> Result<Option<Message>, String> {
         let kind = MessageType::try_from(request.r#type).map_err(|e| e.to_string())?;
         let key = &request.key;
-        let mut answer = Message { r#type: kind.into(), key: key.clone(), ..Message::default() };
+        let mut answer = Message {
+            r#type: kind.into(),
+            key: key.clone(),
+            ..Message::default()
+        };
         match kind {
             MessageType::Ping => return Ok(Some(answer)),
             MessageType::FindNode => {
                 // The peer itself is asked for, and may be no server.
                 let wanted = PeerId::from_bytes(key).ok().filter(|peer| *peer != from);
-                answer.closer_peers.extend(wanted.and_then(|peer| self.named(peer)));
+                answer
+                    .closer_peers
+                    .extend(wanted.and_then(|peer| self.named(peer)));
             }
             MessageType::GetProviders | MessageType::GetValue if !self.may_see(&from, key) => {}
             MessageType::AddProvider | MessageType::PutValue if !self.may_see(&from, key) => {
@@ -199,20 +242,31 @@ impl<R: Remote> Kademlia<R> {
             }
             MessageType::GetProviders => answer.provider_peers = self.providers(key, from),
             MessageType::AddProvider => {
-                for (provider, addrs) in wire::peers(&request.provider_peers).filter(|(peer, _)| *peer == from) {
+                for (provider, addrs) in
+                    wire::peers(&request.provider_peers).filter(|(peer, _)| *peer == from)
+                {
                     let addrs = self.remote.admitted(addrs);
-                    self.records.providers().add(key, provider, addrs, time::unix_ms())?;
+                    self.records
+                        .providers()
+                        .add(key, provider, addrs, time::unix_ms())?;
                 }
                 return Ok(None);
             }
             MessageType::GetValue => {
                 let value = self.records.values().get(key, time::unix_ms());
-                answer.record = value.map(|value| Record { key: key.clone(), value, ..Record::default() });
+                answer.record = value.map(|value| Record {
+                    key: key.clone(),
+                    value,
+                    ..Record::default()
+                });
             }
             MessageType::PutValue => {
                 let record = request.record.as_ref().filter(|record| record.key == *key);
                 let record = record.ok_or("PUT_VALUE without a record of its key")?;
-                self.records.values().put(key, &record.value, time::unix_ms()).map_err(|e| e.to_string())?;
+                self.records
+                    .values()
+                    .put(key, &record.value, time::unix_ms())
+                    .map_err(|e| e.to_string())?;
                 answer.record = Some(record.clone());
                 return Ok(Some(answer));
             }
@@ -229,8 +283,16 @@ impl<R: Remote> Kademlia<R> {
     /// A peer as named in an answer; `None` without an address.
     fn named(&self, peer: PeerId) -> Option<wire::Peer> {
         let own = peer == self.local;
-        let addrs = if own { self.remote.own_addresses() } else { self.remote.addresses_of(&peer) };
-        let addrs = address::fitting(addrs.into_iter().chain(self.remote.browser_addresses_of(&peer)));
+        let addrs = if own {
+            self.remote.own_addresses()
+        } else {
+            self.remote.addresses_of(&peer)
+        };
+        let addrs = address::fitting(
+            addrs
+                .into_iter()
+                .chain(self.remote.browser_addresses_of(&peer)),
+        );
         (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
     }
 
@@ -246,22 +308,36 @@ impl<R: Remote> Kademlia<R> {
             // A provider of another DHT is not named in this one. A connected one may have other addresses by now.
             let mut known = self.remote.addresses_of(&peer);
             known.extend(
-                self.remote.admitted(addrs).into_iter().filter(|address| !known.contains(address)).collect::<Vec<_>>(),
+                self.remote
+                    .admitted(addrs)
+                    .into_iter()
+                    .filter(|address| !known.contains(address))
+                    .collect::<Vec<_>>(),
             );
             let addrs = address::fitting(known);
             (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
         };
-        records.into_iter().filter(|(peer, _)| *peer != asker).filter_map(named).collect()
+        records
+            .into_iter()
+            .filter(|(peer, _)| *peer != asker)
+            .filter_map(named)
+            .collect()
     }
 
     /// Sends messages to a server, and records in the routing table whether it answers.
-    pub(super) fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
+    pub(super) fn exchange(
+        &self,
+        peer: PeerId,
+        messages: Vec<Message>,
+    ) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
             if !messages.iter().all(|message| self.may_send(&peer, message)) {
                 return Err(NetError::Closed { peer });
             }
 
-            let puts = messages.iter().any(|message| message.record.is_some() || !message.provider_peers.is_empty());
+            let puts = messages
+                .iter()
+                .any(|message| message.record.is_some() || !message.provider_peers.is_empty());
             let done = self.remote.exchange(peer, messages).await;
             match &done {
                 Ok(_) => self.met(peer),
@@ -307,13 +383,19 @@ impl<R: Remote> Kademlia<R> {
         mut on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
     ) -> Lookup {
         let target = kad_id(&request.key);
-        let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
+        let seeds = self
+            .table()
+            .closest(&target, K)
+            .into_iter()
+            .chain(self.remote.connected());
         let may_ask = |peer: &PeerId| self.may_send(peer, &request);
         let mut lookup = Lookup::new(target, self.local, seeds.filter(may_ask), Params::default());
         let mut in_flight = FuturesUnordered::new();
         loop {
             match lookup.next() {
-                LookupStep::Query(peer) if self.backoff().skips(&peer, time::timer_now().into_std()) => {
+                LookupStep::Query(peer)
+                    if self.backoff().skips(&peer, time::timer_now().into_std()) =>
+                {
                     lookup.failed(&peer);
                     continue;
                 }
@@ -327,9 +409,14 @@ impl<R: Remote> Kademlia<R> {
             match in_flight.next().await {
                 Some((peer, Reply::Done(Ok(answer)))) => {
                     let closer: Vec<_> = wire::peers(&answer.closer_peers).collect();
-                    let next = closer.iter().map(|(peer, _)| *peer).filter(|peer| Some(*peer) != wanted);
+                    let next = closer
+                        .iter()
+                        .map(|(peer, _)| *peer)
+                        .filter(|peer| Some(*peer) != wanted);
                     lookup.answered(&peer, next.filter(may_ask));
-                    closer.into_iter().for_each(|(peer, addrs)| self.remote.learn(peer, addrs));
+                    closer
+                        .into_iter()
+                        .for_each(|(peer, addrs)| self.remote.learn(peer, addrs));
                     if on_answer(peer, &answer).is_break() {
                         return lookup;
                     }
@@ -350,7 +437,10 @@ impl<R: Remote> Kademlia<R> {
 
     /// The servers closest to a key that answer, closest first.
     pub(super) async fn closest(&self, key: &[u8]) -> Vec<PeerId> {
-        self.lookup(wire::request(MessageType::FindNode, key), |_, _| ControlFlow::Continue(())).await
+        self.lookup(wire::request(MessageType::FindNode, key), |_, _| {
+            ControlFlow::Continue(())
+        })
+        .await
     }
 
     /// Renews the routing table: asks its silent servers, and looks up this node's own position and a key in each bucket.
@@ -359,7 +449,10 @@ impl<R: Remote> Kademlia<R> {
         // The message `PING` is deprecated.
         let request = wire::request(MessageType::FindNode, &self.local.to_bytes());
         let ping = |server| self.exchange(server, vec![request.clone()]).map(drop);
-        stream::iter(silent).for_each_concurrent(MAX_PINGS, ping).boxed().await;
+        stream::iter(silent)
+            .for_each_concurrent(MAX_PINGS, ping)
+            .boxed()
+            .await;
         self.closest(&self.local.to_bytes()).await;
         let (servers, depth) = {
             let table = self.table();

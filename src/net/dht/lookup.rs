@@ -24,7 +24,12 @@ pub(super) struct Params {
 
 impl Default for Params {
     fn default() -> Self {
-        Params { k: K, alpha: 6, max_asked: 120, max_known: 400 }
+        Params {
+            k: K,
+            alpha: 6,
+            max_asked: 120,
+            max_known: 400,
+        }
     }
 }
 
@@ -60,8 +65,20 @@ pub(super) struct Lookup {
 
 impl Lookup {
     /// A lookup of `target` that starts with `seeds` and never queries `local`.
-    pub(super) fn new(target: KadId, local: PeerId, seeds: impl IntoIterator<Item = PeerId>, params: Params) -> Self {
-        let mut lookup = Lookup { target, local, params, known: BTreeMap::new(), in_flight: 0, asked: 0 };
+    pub(super) fn new(
+        target: KadId,
+        local: PeerId,
+        seeds: impl IntoIterator<Item = PeerId>,
+        params: Params,
+    ) -> Self {
+        let mut lookup = Lookup {
+            target,
+            local,
+            params,
+            known: BTreeMap::new(),
+            in_flight: 0,
+            asked: 0,
+        };
         lookup.learn(seeds);
         lookup
     }
@@ -75,19 +92,31 @@ impl Lookup {
         }
         while self.known.len() > self.params.max_known {
             // Peers with a pending query stay until it finishes.
-            let farthest = self.known.iter().rev().find(|(_, (_, state))| *state != QueryState::Asked);
-            let Some(at) = farthest.map(|(at, _)| *at) else { break };
+            let farthest = self
+                .known
+                .iter()
+                .rev()
+                .find(|(_, (_, state))| *state != QueryState::Asked);
+            let Some(at) = farthest.map(|(at, _)| *at) else {
+                break;
+            };
             self.known.remove(&at);
         }
     }
 
     /// The next step; call it until it returns [`LookupStep::Wait`], and again after each answer or failure.
     pub(super) fn next(&mut self) -> LookupStep {
-        let closest = self.known.values_mut().filter(|(_, state)| *state != QueryState::Failed).take(self.params.k);
+        let closest = self
+            .known
+            .values_mut()
+            .filter(|(_, state)| *state != QueryState::Failed)
+            .take(self.params.k);
         let mut pending = false;
         for (peer, state) in closest {
             match state {
-                QueryState::Waiting if self.in_flight >= self.params.alpha => return LookupStep::Wait,
+                QueryState::Waiting if self.in_flight >= self.params.alpha => {
+                    return LookupStep::Wait;
+                }
                 QueryState::Waiting if self.asked < self.params.max_asked => {
                     *state = QueryState::Asked;
                     self.in_flight += 1;
@@ -98,7 +127,11 @@ impl Lookup {
                 _ => {}
             }
         }
-        if pending { LookupStep::Wait } else { LookupStep::Done }
+        if pending {
+            LookupStep::Wait
+        } else {
+            LookupStep::Done
+        }
     }
 
     fn finish(&mut self, peer: &PeerId, settled: QueryState) {
@@ -127,7 +160,10 @@ impl Lookup {
 
     /// The peers that have answered, closest first.
     pub(super) fn answered_peers(&self) -> impl Iterator<Item = PeerId> {
-        self.known.values().filter(|(_, state)| *state == QueryState::Answered).map(|(peer, _)| *peer)
+        self.known
+            .values()
+            .filter(|(_, state)| *state == QueryState::Answered)
+            .map(|(peer, _)| *peer)
     }
 
     /// The `k` closest of them.
@@ -138,7 +174,10 @@ impl Lookup {
     /// A finished lookup has met every server that shares this many bits with its target. Dead ones count: they take the
     /// slots of an answer too.
     pub(super) fn covered_bits(&self) -> usize {
-        self.known.keys().nth(self.params.k - 1).map_or(0, |distance| common_bits(distance, &[0; 32]) + 1)
+        self.known
+            .keys()
+            .nth(self.params.k - 1)
+            .map_or(0, |distance| common_bits(distance, &[0; 32]) + 1)
     }
 }
 
@@ -173,7 +212,9 @@ mod tests {
                 LookupStep::Wait => {
                     let peer = flying.remove(0);
                     match knows.get(&peer) {
-                        Some(closer) if !dead.contains(&peer) => lookup.answered(&peer, closer.iter().copied()),
+                        Some(closer) if !dead.contains(&peer) => {
+                            lookup.answered(&peer, closer.iter().copied())
+                        }
                         _ => lookup.failed(&peer),
                     }
                 }
@@ -188,12 +229,19 @@ mod tests {
     #[test]
     fn a_lookup_without_seeds_is_done_at_once() {
         let local = PeerId::random();
-        assert_eq!(Lookup::new(kad_id(b"x"), local, [local], Params::default()).next(), LookupStep::Done);
+        assert_eq!(
+            Lookup::new(kad_id(b"x"), local, [local], Params::default()).next(),
+            LookupStep::Done
+        );
     }
 
     #[test]
     fn queries_are_bounded_when_responses_invent_peers() {
-        let params = Params { max_asked: 30, max_known: 50, ..Params::default() };
+        let params = Params {
+            max_asked: 30,
+            max_known: 50,
+            ..Params::default()
+        };
         let mut lookup = Lookup::new(kad_id(b"x"), PeerId::random(), [PeerId::random()], params);
         let mut asked = 0;
         loop {

@@ -104,7 +104,11 @@ impl DhtStore for MemoryDhtStore {
         use std::ops::Bound;
         let map = self.map.lock().unwrap_or_else(PoisonError::into_inner);
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        Ok(map.range::<[u8], _>((from, Bound::Unbounded)).take(limit).map(|(k, v)| (k.clone(), v.clone())).collect())
+        Ok(map
+            .range::<[u8], _>((from, Bound::Unbounded))
+            .take(limit)
+            .map(|(k, v)| (k.clone(), v.clone()))
+            .collect())
     }
 
     fn write(&self, changes: Vec<StoreChange>) -> Result<(), String> {
@@ -148,12 +152,21 @@ pub struct Dht {
 
 impl Dht {
     pub(super) fn new(servers: &Servers, peers: Peers, filter: PeerFilter, tasks: Tasks) -> Self {
-        Dht { limits: LookupLimits::new(), dhts: servers.dhts(), peers, filter, tasks }
+        Dht {
+            limits: LookupLimits::new(),
+            dhts: servers.dhts(),
+            peers,
+            filter,
+            tasks,
+        }
     }
 
     /// A handle with its own limits of concurrent lookups, so that one group of callers does not delay another.
     pub fn separate(&self) -> Dht {
-        Dht { limits: LookupLimits::new(), ..self.clone() }
+        Dht {
+            limits: LookupLimits::new(),
+            ..self.clone()
+        }
     }
 
     /// Finds up to `limit` providers of `key` (a multihash's bytes). They arrive as they are found, each peer once,
@@ -179,7 +192,9 @@ impl Dht {
     /// [`NetError::NoPeers`] when no other node accepted the record; this node still returns it to others.
     pub async fn provide(&self, key: &[u8]) -> Result<(), NetError> {
         match self.provide_counted(key).await? {
-            0 => Err(NetError::NoPeers { what: "the DHT".into() }),
+            0 => Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            }),
             _ => Ok(()),
         }
     }
@@ -223,17 +238,28 @@ impl Dht {
             keys.iter().for_each(|_| on_done(false));
             return Ok(vec![0; keys.len()]);
         }
-        let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
+        let _permit = self
+            .limits
+            .other
+            .acquire()
+            .await
+            .map_err(|_| NetError::Stopped)?;
         let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
         let on_stored = |at: usize, servers: usize| {
-            let (pending_dhts, stored) = &mut results.lock().unwrap_or_else(PoisonError::into_inner)[at];
+            let (pending_dhts, stored) =
+                &mut results.lock().unwrap_or_else(PoisonError::into_inner)[at];
             (*pending_dhts, *stored) = (*pending_dhts - 1, *stored + servers);
             if *pending_dhts == 0 {
                 on_done(*stored > 0);
             }
         };
         join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
-        Ok(results.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().map(|(_, stored)| stored).collect())
+        Ok(results
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner)
+            .into_iter()
+            .map(|(_, stored)| stored)
+            .collect())
     }
 
     /// Removes this node's own record of `key`; those at other nodes expire.
@@ -250,20 +276,34 @@ impl Dht {
     pub async fn find_peer(&self, peer: PeerId) -> Result<Vec<Multiaddr>, NetError> {
         let known = self.peers.addresses_of(&peer);
         if (!known.is_empty() && self.peers.is_connected(&peer)) || peer == self.peers.local {
-            return Ok(if known.is_empty() { self.peers.announce_addrs() } else { known });
+            return Ok(if known.is_empty() {
+                self.peers.announce_addrs()
+            } else {
+                known
+            });
         }
-        let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
+        let _permit = self
+            .limits
+            .other
+            .acquire()
+            .await
+            .map_err(|_| NetError::Stopped)?;
         match self.look_up(peer).await {
             (found, _) if !found.is_empty() => Ok(found),
             _ if !known.is_empty() => Ok(known),
-            (_, 0) => Err(NetError::NoPeers { what: "the DHT".into() }),
-            _ => Err(NetError::NotFound { what: format!("peer {peer}") }),
+            (_, 0) => Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            }),
+            _ => Err(NetError::NotFound {
+                what: format!("peer {peer}"),
+            }),
         }
     }
 
     /// Looks up a peer in all DHTs until it is connected. Returns its addresses, and how many servers have answered.
     async fn look_up(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
-        let mut searches: FuturesUnordered<_> = self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
+        let mut searches: FuturesUnordered<_> =
+            self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
         let (mut found, mut answers) = (Vec::new(), 0);
         while (found.is_empty() || !self.peers.is_connected(&peer))
             && let Some((addrs, answered)) = searches.next().await
@@ -278,11 +318,29 @@ impl Dht {
     ///
     /// # Errors
     /// [`NetError::NoPeers`], [`NetError::Stopped`].
-    pub async fn closest_peers(&self, key: &[u8]) -> Result<Vec<(PeerId, Vec<Multiaddr>)>, NetError> {
-        let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
+    pub async fn closest_peers(
+        &self,
+        key: &[u8],
+    ) -> Result<Vec<(PeerId, Vec<Multiaddr>)>, NetError> {
+        let _permit = self
+            .limits
+            .other
+            .acquire()
+            .await
+            .map_err(|_| NetError::Stopped)?;
         let all = join_all(self.dhts.iter().map(|dht| dht.closest(key))).await;
-        let peers: Vec<_> = all.into_iter().flatten().map(|peer| (peer, self.peers.addresses_of(&peer))).collect();
-        if peers.is_empty() { Err(NetError::NoPeers { what: "the DHT".into() }) } else { Ok(peers) }
+        let peers: Vec<_> = all
+            .into_iter()
+            .flatten()
+            .map(|peer| (peer, self.peers.addresses_of(&peer)))
+            .collect();
+        if peers.is_empty() {
+            Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            })
+        } else {
+            Ok(peers)
+        }
     }
 
     /// The newest value of a key that is in the DHT: a public key (`/pk/…`) or an IPNS record (`/ipns/…`).
@@ -290,13 +348,25 @@ impl Dht {
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
     pub async fn get_value(&self, key: &[u8]) -> Result<Vec<u8>, NetError> {
-        let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
+        let _permit = self
+            .limits
+            .other
+            .acquire()
+            .await
+            .map_err(|_| NetError::Stopped)?;
         let found = join_all(self.dhts.iter().map(|dht| dht.get_value(key))).await;
-        let newest = found.iter().filter_map(|(value, _)| value.as_ref()).max_by_key(|(version, _)| *version);
+        let newest = found
+            .iter()
+            .filter_map(|(value, _)| value.as_ref())
+            .max_by_key(|(version, _)| *version);
         match newest {
             Some((_, value)) => Ok(value.to_vec()),
-            None if found.iter().all(|(_, answers)| *answers == 0) => Err(NetError::NoPeers { what: "the DHT".into() }),
-            None => Err(NetError::NotFound { what: "a value of this key".into() }),
+            None if found.iter().all(|(_, answers)| *answers == 0) => Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            }),
+            None => Err(NetError::NotFound {
+                what: "a value of this key".into(),
+            }),
         }
     }
 
@@ -305,16 +375,37 @@ impl Dht {
     /// # Errors
     /// [`NetError::BadValue`] for one that is not valid or not the newest, [`NetError::NoPeers`], [`NetError::Stopped`].
     pub async fn put_value(&self, key: &[u8], value: Vec<u8>) -> Result<usize, NetError> {
-        let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
-        values::validate(key, &value, time::unix_ms()).map_err(|e| NetError::BadValue { reason: e.to_string() })?;
+        let _permit = self
+            .limits
+            .other
+            .acquire()
+            .await
+            .map_err(|_| NetError::Stopped)?;
+        values::validate(key, &value, time::unix_ms()).map_err(|e| NetError::BadValue {
+            reason: e.to_string(),
+        })?;
         let value = bytes::Bytes::from(value);
         // The DHTs share their records.
-        if let Some(Err(error)) = self.dhts.first().map(|dht| dht.records.values().put(key, &value, time::unix_ms())) {
-            return Err(NetError::BadValue { reason: error.to_string() });
+        if let Some(Err(error)) = self
+            .dhts
+            .first()
+            .map(|dht| dht.records.values().put(key, &value, time::unix_ms()))
+        {
+            return Err(NetError::BadValue {
+                reason: error.to_string(),
+            });
         }
-        match join_all(self.dhts.iter().map(|dht| dht.put_value(key, &value))).await.into_iter().sum() {
-            0 if self.is_alone() => Err(NetError::NoPeers { what: "the DHT".into() }),
-            0 => Err(NetError::BadValue { reason: "no DHT server has taken it; they may have a newer record".into() }),
+        match join_all(self.dhts.iter().map(|dht| dht.put_value(key, &value)))
+            .await
+            .into_iter()
+            .sum()
+        {
+            0 if self.is_alone() => Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            }),
+            0 => Err(NetError::BadValue {
+                reason: "no DHT server has taken it; they may have a newer record".into(),
+            }),
             stored => Ok(stored),
         }
     }
@@ -325,7 +416,9 @@ impl Dht {
     /// [`NetError::NoPeers`] when no DHT server is known.
     pub async fn bootstrap(&self) -> Result<(), NetError> {
         if self.is_alone() {
-            return Err(NetError::NoPeers { what: "the DHT".into() });
+            return Err(NetError::NoPeers {
+                what: "the DHT".into(),
+            });
         }
         join_all(self.dhts.iter().map(|dht| dht.refresh())).await;
         Ok(())
@@ -333,7 +426,10 @@ impl Dht {
 
     /// The routing table of the public DHT, or of the other one: servers with the time of their last answer.
     pub(crate) fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
-        let dht = self.dhts.iter().find(|dht| matches!(dht.remote.scope, super::address::Scope::Public) == public);
+        let dht = self
+            .dhts
+            .iter()
+            .find(|dht| matches!(dht.remote.scope, super::address::Scope::Public) == public);
         dht.map(|dht| dht.table().buckets()).unwrap_or_default()
     }
 
@@ -344,15 +440,25 @@ impl Dht {
 
     /// Whether no DHT server is known.
     pub fn is_alone(&self) -> bool {
-        self.routing_table_size() == 0 && self.dhts.iter().all(|dht| dht.remote.connected().is_empty())
+        self.routing_table_size() == 0
+            && self
+                .dhts
+                .iter()
+                .all(|dht| dht.remote.connected().is_empty())
     }
 
     /// The number of known servers in the DHT that bootstrap peers lead to: the public one, where the node has two.
     pub(super) fn primary_servers(&self) -> usize {
-        let Some(dht) = self.dhts.first() else { return 0 };
+        let Some(dht) = self.dhts.first() else {
+            return 0;
+        };
         let in_table = dht.table().len();
         // A neighbour may speak the protocol, and be no way into the public DHT.
-        if dht.remote.is_public() { in_table } else { in_table.max(dht.remote.connected().len().min(1)) }
+        if dht.remote.is_public() {
+            in_table
+        } else {
+            in_table.max(dht.remote.connected().len().min(1))
+        }
     }
 
     /// The number of servers in the routing tables that answer.
@@ -362,7 +468,11 @@ impl Dht {
 }
 
 /// Writes changed records to the store until `tasks` are stopped, and a last time then.
-pub(super) async fn persist_records(pending_writes: Arc<PendingWrites>, store: Arc<dyn DhtStore>, tasks: Tasks) {
+pub(super) async fn persist_records(
+    pending_writes: Arc<PendingWrites>,
+    store: Arc<dyn DhtStore>,
+    tasks: Tasks,
+) {
     while !tasks.is_stopped() {
         tokio::select! {
             () = tasks.stopped() => {}

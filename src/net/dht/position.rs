@@ -8,7 +8,11 @@ pub(super) type KadId = [u8; 32];
 /// The position of a key.
 pub(super) fn kad_id(key: &[u8]) -> KadId {
     // Unlike sha2's generic code this is compiled in its own crate, which development builds optimise.
-    Code::Sha2_256.digest(key).digest().try_into().expect("SHA-256 has 32 bytes")
+    Code::Sha2_256
+        .digest(key)
+        .digest()
+        .try_into()
+        .expect("SHA-256 has 32 bytes")
 }
 
 /// The distance of two positions; smaller is closer.
@@ -48,7 +52,13 @@ mod tests {
     #[test]
     fn keys_are_found_below_every_prefix() {
         let here = kad_id(b"here");
-        assert_eq!((common_bits(&here, &here), common_bits(&here, &flipped(&here, 77))), (256, 77));
+        assert_eq!(
+            (
+                common_bits(&here, &here),
+                common_bits(&here, &flipped(&here, 77))
+            ),
+            (256, 77)
+        );
         for bits in 0..12 {
             let other = flipped(&here, bits);
             let key = key_near(&other, bits + 1, [7; 32]);

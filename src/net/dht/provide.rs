@@ -48,7 +48,10 @@ pub(super) struct ProvideLimits {
 impl ProvideLimits {
     pub(super) fn new(max_connections: usize) -> Self {
         let regions = (max_connections / CONNECTIONS_PER_REGION).clamp(1, MAX_REGIONS);
-        ProvideLimits { regions: Semaphore::new(regions), streams: Semaphore::new(regions * STREAMS_PER_REGION) }
+        ProvideLimits {
+            regions: Semaphore::new(regions),
+            streams: Semaphore::new(regions * STREAMS_PER_REGION),
+        }
     }
 }
 
@@ -63,7 +66,11 @@ impl<R: Remote> Kademlia<R> {
     pub(super) async fn provide(&self, keys: &[Vec<u8>], on_stored: OnStored<'_>) {
         let mut order = Vec::with_capacity(keys.len());
         for (at, key) in keys.iter().enumerate() {
-            if key.len() <= MAX_KEY_BYTES { order.push((kad_id(key), at)) } else { on_stored(at, 0) }
+            if key.len() <= MAX_KEY_BYTES {
+                order.push((kad_id(key), at))
+            } else {
+                on_stored(at, 0)
+            }
         }
         // Go's servers refuse a record without addresses. Hubs take it: they introduce the provider.
         if self.remote.own_addresses().is_empty() {
@@ -72,9 +79,13 @@ impl<R: Remote> Kademlia<R> {
         if let [(_, at)] = order[..] {
             // A single key does not wait behind a sweep.
             let servers = with_hubs(self.closest(&keys[at]).await, &self.remote.hubs());
-            let sending = stream::iter(servers).map(|server| self.announce(server, vec![&keys[at][..]]));
-            let stored =
-                sending.buffer_unordered(STREAMS_OF_KEY).filter(|stored| std::future::ready(*stored)).count().boxed();
+            let sending =
+                stream::iter(servers).map(|server| self.announce(server, vec![&keys[at][..]]));
+            let stored = sending
+                .buffer_unordered(STREAMS_OF_KEY)
+                .filter(|stored| std::future::ready(*stored))
+                .count()
+                .boxed();
             return on_stored(at, stored.await);
         }
         order.sort_unstable();
@@ -83,7 +94,11 @@ impl<R: Remote> Kademlia<R> {
             .chunk_by(|a, b| common_bits(&a.0, &b.0) >= bits)
             .map(|area| self.announce_area(area, keys, &cut_off, on_stored).boxed())
             .collect();
-        stream::iter(areas).buffer_unordered(MAX_REGIONS).count().boxed().await;
+        stream::iter(areas)
+            .buffer_unordered(MAX_REGIONS)
+            .count()
+            .boxed()
+            .await;
     }
 
     /// Announces neighbouring keys, region by region. `cut_off` is set when no server answers a lookup.
@@ -101,14 +116,17 @@ impl<R: Remote> Kademlia<R> {
             let mut region = self.region(&keys[*first]).await;
             cut_off.fetch_or(region.servers.is_empty(), Ordering::Relaxed);
             // A whole region takes about three lookups, so fewer keys get one each.
-            let is_dense = rest.get(2).is_some_and(|(third, _)| common_bits(third, position) + 1 >= region.bits);
+            let is_dense = rest
+                .get(2)
+                .is_some_and(|(third, _)| common_bits(third, position) + 1 >= region.bits);
             let mut inside = 1;
             if is_dense || region.bits == 0 {
                 self.widen(&mut region).await;
                 inside = rest.partition_point(|(other, _)| region.contains(other));
             }
             drop(permit);
-            self.announce_region(Some(&region), &rest[..inside], keys, on_stored).await;
+            self.announce_region(Some(&region), &rest[..inside], keys, on_stored)
+                .await;
             rest = &rest[inside..];
         }
         rest.iter().for_each(|(_, at)| on_stored(*at, 0));
@@ -125,28 +143,45 @@ impl<R: Remote> Kademlia<R> {
         let mut by_server: HashMap<PeerId, Vec<usize>> = HashMap::new();
         let hubs = self.remote.hubs();
         for (index, (position, _)) in placed.iter().enumerate() {
-            for server in with_hubs(region.map(|region| region.closest(position)).unwrap_or_default(), &hubs) {
+            for server in with_hubs(
+                region
+                    .map(|region| region.closest(position))
+                    .unwrap_or_default(),
+                &hubs,
+            ) {
                 by_server.entry(server).or_default().push(index);
             }
             tokio::task::coop::consume_budget().await;
         }
-        let sending = by_server.into_iter().map(|(server, mut indexes)| async move {
-            let mut sent = 0;
-            for batch in indexes.chunks(MAX_RECORDS) {
-                let _permit = self.provide_limits.streams.acquire().await;
-                let batch_keys = batch.iter().map(|index| &keys[placed[*index].1][..]).collect();
-                // Each further stream would wait for its timeout too.
-                if !self.announce(server, batch_keys).await {
-                    break;
+        let sending = by_server
+            .into_iter()
+            .map(|(server, mut indexes)| async move {
+                let mut sent = 0;
+                for batch in indexes.chunks(MAX_RECORDS) {
+                    let _permit = self.provide_limits.streams.acquire().await;
+                    let batch_keys = batch
+                        .iter()
+                        .map(|index| &keys[placed[*index].1][..])
+                        .collect();
+                    // Each further stream would wait for its timeout too.
+                    if !self.announce(server, batch_keys).await {
+                        break;
+                    }
+                    sent += batch.len();
                 }
-                sent += batch.len();
-            }
-            indexes.truncate(sent);
-            indexes
-        });
+                indexes.truncate(sent);
+                indexes
+            });
         let mut stored = vec![0; placed.len()];
-        join_all(sending).await.into_iter().flatten().for_each(|index| stored[index] += 1);
-        placed.iter().zip(stored).for_each(|((_, at), servers)| on_stored(*at, servers));
+        join_all(sending)
+            .await
+            .into_iter()
+            .flatten()
+            .for_each(|index| stored[index] += 1);
+        placed
+            .iter()
+            .zip(stored)
+            .for_each(|((_, at), servers)| on_stored(*at, servers));
     }
 
     /// Sends `ADD_PROVIDER` for keys to a server; true once it has processed them.

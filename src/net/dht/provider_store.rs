@@ -40,13 +40,18 @@ pub(in super::super) struct PendingWrites {
 
 impl PendingWrites {
     pub(in super::super) fn put(&self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).insert(key, value);
+        self.changes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(key, value);
         self.notify.notify_one();
     }
 
     /// Takes the pending changes.
     pub(super) fn take(&self) -> Vec<StoreChange> {
-        std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner)).into_iter().collect()
+        std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner))
+            .into_iter()
+            .collect()
     }
 
     /// Resolves when there may be changes.
@@ -112,7 +117,11 @@ impl ProviderStore {
 
     /// Loads the persisted records of providers and values, without damaged and expired ones; stops at the first error of
     /// the store.
-    pub(in super::super) fn load(local: PeerId, max: usize, store: &dyn DhtStore) -> (Self, ValueStore) {
+    pub(in super::super) fn load(
+        local: PeerId,
+        max: usize,
+        store: &dyn DhtStore,
+    ) -> (Self, ValueStore) {
         let mut records = ProviderStore::new(local, max);
         let mut values = ValueStore::new(records.pending_writes.clone());
         let (now, mut after) = (time::unix_ms(), None::<Vec<u8>>);
@@ -120,7 +129,10 @@ impl ProviderStore {
             let page = match store.load(after.as_deref(), PAGE_RECORDS) {
                 Ok(page) => page,
                 Err(error) => {
-                    tracing::warn!(error, "persisted DHT records cannot be read; continuing without them");
+                    tracing::warn!(
+                        error,
+                        "persisted DHT records cannot be read; continuing without them"
+                    );
                     return (records, values);
                 }
             };
@@ -141,8 +153,15 @@ impl ProviderStore {
     }
 
     /// Sets where the origin of a new record is looked up.
-    pub(in super::super) fn with_origins(self, book: Arc<AddressBook>, state: Arc<SwarmState>) -> Self {
-        ProviderStore { origins: Some((book, state)), ..self }
+    pub(in super::super) fn with_origins(
+        self,
+        book: Arc<AddressBook>,
+        state: Arc<SwarmState>,
+    ) -> Self {
+        ProviderStore {
+            origins: Some((book, state)),
+            ..self
+        }
     }
 
     pub(in super::super) fn pending_writes(&self) -> Arc<PendingWrites> {
@@ -150,7 +169,9 @@ impl ProviderStore {
     }
 
     fn restore(&mut self, key: &[u8], value: &[u8], now: u64) -> bool {
-        let Some((head, rest)) = value.split_first_chunk::<8>() else { return false };
+        let Some((head, rest)) = value.split_first_chunk::<8>() else {
+            return false;
+        };
         // A clock that was set back must not extend the lifetime.
         let expires_ms = u64::from_be_bytes(*head).min(now + TTL_MS);
         if expires_ms <= now {
@@ -164,12 +185,31 @@ impl ProviderStore {
             // Rows of the saved peers.
             Some((&peers::PREFIX, _)) => true,
             Some((b'r', rest_key)) => {
-                let Some((len, rest_key)) = rest_key.split_first() else { return false };
-                let Some((key, _)) = rest_key.split_at_checked(usize::from(*len)) else { return false };
-                let Ok(peer) = wire::Peer::decode(rest) else { return false };
-                let Some((provider, addrs)) = wire::peers(&[peer]).next() else { return false };
-                let origin = Origin { ip: addrs.first().and_then(address::ip), proven: false };
-                self.insert_remote(key.to_vec(), StoredRecord { provider, addrs, expires_ms, origin });
+                let Some((len, rest_key)) = rest_key.split_first() else {
+                    return false;
+                };
+                let Some((key, _)) = rest_key.split_at_checked(usize::from(*len)) else {
+                    return false;
+                };
+                let Ok(peer) = wire::Peer::decode(rest) else {
+                    return false;
+                };
+                let Some((provider, addrs)) = wire::peers(&[peer]).next() else {
+                    return false;
+                };
+                let origin = Origin {
+                    ip: addrs.first().and_then(address::ip),
+                    proven: false,
+                };
+                self.insert_remote(
+                    key.to_vec(),
+                    StoredRecord {
+                        provider,
+                        addrs,
+                        expires_ms,
+                        origin,
+                    },
+                );
                 true
             }
             _ => false,
@@ -181,34 +221,63 @@ impl ProviderStore {
     }
 
     fn remote_key(key: &[u8], provider: &PeerId) -> Vec<u8> {
-        [b"r".as_slice(), &[key.len() as u8], key, &provider.to_bytes()].concat()
+        [
+            b"r".as_slice(),
+            &[key.len() as u8],
+            key,
+            &provider.to_bytes(),
+        ]
+        .concat()
     }
 
     /// The record that a full key evicts: the oldest of the IP address with the most records, proven providers last. So
     /// the identities of one machine evict each other only.
     fn pick_evicted(all: &[StoredRecord], by: &StoredRecord) -> Option<PeerId> {
-        let same_ip =
-            |stored: &StoredRecord| all.iter().chain([by]).filter(|other| other.origin.ip == stored.origin.ip).count();
-        let least =
-            all.iter().max_by_key(|stored| (!stored.origin.proven, same_ip(stored), Reverse(stored.expires_ms)));
+        let same_ip = |stored: &StoredRecord| {
+            all.iter()
+                .chain([by])
+                .filter(|other| other.origin.ip == stored.origin.ip)
+                .count()
+        };
+        let least = all.iter().max_by_key(|stored| {
+            (
+                !stored.origin.proven,
+                same_ip(stored),
+                Reverse(stored.expires_ms),
+            )
+        });
         least.map(|stored| stored.provider)
     }
 
     /// Inserts or replaces a record of another peer; at the limit the provider with the most records loses its oldest.
     fn insert_remote(&mut self, key: Vec<u8>, stored: StoredRecord) {
         self.remove_remote(&key, &stored.provider);
-        if let Some(all) = self.remote.get(&key).filter(|all| all.len() >= MAX_PROVIDERS)
+        if let Some(all) = self
+            .remote
+            .get(&key)
+            .filter(|all| all.len() >= MAX_PROVIDERS)
             && let Some(evicted) = Self::pick_evicted(all, &stored)
         {
             self.evict(&key, &evicted);
         }
         while self.count >= self.max {
-            let Some((_, _, largest)) = self.sizes.last().copied() else { break };
-            let Some((_, oldest)) = self.expiries.get(&largest).and_then(BTreeSet::first).cloned() else { break };
+            let Some((_, _, largest)) = self.sizes.last().copied() else {
+                break;
+            };
+            let Some((_, oldest)) = self
+                .expiries
+                .get(&largest)
+                .and_then(BTreeSet::first)
+                .cloned()
+            else {
+                break;
+            };
             self.evict(&oldest, &largest);
         }
         self.count += 1;
-        self.change(stored.provider, |expiries| expiries.insert((stored.expires_ms, key.clone())));
+        self.change(stored.provider, |expiries| {
+            expiries.insert((stored.expires_ms, key.clone()))
+        });
 
         // Most keys have one or two providers, and a list would grow by four.
         let providers = self.remote.entry(key).or_default();
@@ -218,7 +287,8 @@ impl ProviderStore {
 
     /// Changes the expiry index of a provider and its rank in `sizes`.
     fn change(&mut self, provider: PeerId, change: impl FnOnce(&mut ExpiryIndex) -> bool) {
-        let place = |expiries: &ExpiryIndex| Some((expiries.len(), Reverse(expiries.first()?.0), provider));
+        let place =
+            |expiries: &ExpiryIndex| Some((expiries.len(), Reverse(expiries.first()?.0), provider));
         let mut expiries = self.expiries.remove(&provider).unwrap_or_default();
         if let Some(place) = place(&expiries) {
             self.sizes.remove(&place);
@@ -232,28 +302,38 @@ impl ProviderStore {
 
     /// Removes a record of another peer from memory.
     fn remove_remote(&mut self, key: &[u8], provider: &PeerId) -> bool {
-        let Some(all) = self.remote.get_mut(key) else { return false };
-        let Some(at) = all.iter().position(|stored| stored.provider == *provider) else { return false };
+        let Some(all) = self.remote.get_mut(key) else {
+            return false;
+        };
+        let Some(at) = all.iter().position(|stored| stored.provider == *provider) else {
+            return false;
+        };
         let stored = all.swap_remove(at);
         if all.is_empty() {
             self.remote.remove(key);
         }
         self.count -= 1;
-        self.change(stored.provider, |expiries| expiries.remove(&(stored.expires_ms, key.to_vec())));
+        self.change(stored.provider, |expiries| {
+            expiries.remove(&(stored.expires_ms, key.to_vec()))
+        });
         true
     }
 
     /// Removes a record of another peer from memory and the store.
     fn evict(&mut self, key: &[u8], provider: &PeerId) {
         if self.remove_remote(key, provider) {
-            self.pending_writes.put(Self::remote_key(key, provider), None);
+            self.pending_writes
+                .put(Self::remote_key(key, provider), None);
         }
     }
 
     /// Removes expired records.
     pub(super) fn sweep(&mut self, now_ms: u64) {
         let expired = self.expiries.iter().flat_map(|(provider, expiries)| {
-            expiries.iter().take_while(|(expires_ms, _)| *expires_ms <= now_ms).map(|(_, key)| (*provider, key.clone()))
+            expiries
+                .iter()
+                .take_while(|(expires_ms, _)| *expires_ms <= now_ms)
+                .map(|(_, key)| (*provider, key.clone()))
         });
         for (provider, key) in expired.collect::<Vec<_>>() {
             self.evict(&key, &provider);
@@ -270,15 +350,27 @@ impl ProviderStore {
 
     /// The unexpired records of a key; this node's own has no addresses.
     pub(super) fn of(&self, key: &[u8], now_ms: u64) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let own = self.own.get(key).filter(|expires_ms| **expires_ms > now_ms).map(|_| (self.local, Vec::new()));
-        let others = self.remote.get(key).into_iter().flatten().filter(|stored| stored.expires_ms > now_ms);
-        own.into_iter().chain(others.map(|stored| (stored.provider, stored.addrs.clone()))).collect()
+        let own = self
+            .own
+            .get(key)
+            .filter(|expires_ms| **expires_ms > now_ms)
+            .map(|_| (self.local, Vec::new()));
+        let others = self
+            .remote
+            .get(key)
+            .into_iter()
+            .flatten()
+            .filter(|stored| stored.expires_ms > now_ms);
+        own.into_iter()
+            .chain(others.map(|stored| (stored.provider, stored.addrs.clone())))
+            .collect()
     }
 
     /// Stores a record of this node.
     pub(super) fn add_own(&mut self, key: &[u8], now_ms: u64) {
         let expires_ms = now_ms + TTL_MS;
-        self.pending_writes.put(Self::own_key(key), Some(expires_ms.to_be_bytes().into()));
+        self.pending_writes
+            .put(Self::own_key(key), Some(expires_ms.to_be_bytes().into()));
         self.own.insert(key.to_vec(), expires_ms);
     }
 
@@ -300,10 +392,10 @@ impl ProviderStore {
         addrs: Vec<Multiaddr>,
         now_ms: u64,
     ) -> Result<(), String> {
-        let origin = self
-            .origins
-            .as_ref()
-            .map(|(book, state)| Origin { ip: state.ip(&provider), proven: book.is_proven(&provider) });
+        let origin = self.origins.as_ref().map(|(book, state)| Origin {
+            ip: state.ip(&provider),
+            proven: book.is_proven(&provider),
+        });
         self.keep(key, provider, addrs, origin.unwrap_or_default(), now_ms)
     }
 
@@ -316,12 +408,28 @@ impl ProviderStore {
         now_ms: u64,
     ) -> Result<(), String> {
         if key.len() > MAX_KEY {
-            return Err(format!("a key of {} bytes is over the limit of {MAX_KEY}", key.len()));
+            return Err(format!(
+                "a key of {} bytes is over the limit of {MAX_KEY}",
+                key.len()
+            ));
         }
         let (expires_ms, addrs) = (now_ms + TTL_MS, address::fitting(addrs));
-        let row = [&expires_ms.to_be_bytes()[..], &wire::peer(provider, &addrs).encode_to_vec()].concat();
-        self.pending_writes.put(Self::remote_key(key, &provider), Some(row));
-        self.insert_remote(key.to_vec(), StoredRecord { provider, addrs, expires_ms, origin });
+        let row = [
+            &expires_ms.to_be_bytes()[..],
+            &wire::peer(provider, &addrs).encode_to_vec(),
+        ]
+        .concat();
+        self.pending_writes
+            .put(Self::remote_key(key, &provider), Some(row));
+        self.insert_remote(
+            key.to_vec(),
+            StoredRecord {
+                provider,
+                addrs,
+                expires_ms,
+                origin,
+            },
+        );
         Ok(())
     }
 }
@@ -332,7 +440,14 @@ mod tests {
 
     impl ProviderStore {
         fn keep_from(&mut self, key: &[u8], provider: PeerId, origin: Origin, now_ms: u64) {
-            self.keep(key, provider, vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()], origin, now_ms).unwrap();
+            self.keep(
+                key,
+                provider,
+                vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()],
+                origin,
+                now_ms,
+            )
+            .unwrap();
         }
     }
 
@@ -345,7 +460,12 @@ mod tests {
         }
         assert_eq!(records.own.len(), 3000);
         for i in 0..30u32 {
-            records.keep_from(&i.to_be_bytes(), PeerId::random(), Origin::default(), 1000 + u64::from(i));
+            records.keep_from(
+                &i.to_be_bytes(),
+                PeerId::random(),
+                Origin::default(),
+                1000 + u64::from(i),
+            );
         }
         assert_eq!(records.count, 10);
         assert_eq!(records.of(&29u32.to_be_bytes(), 2000).len(), 2);
@@ -354,7 +474,11 @@ mod tests {
             records.keep_from(b"popular", PeerId::random(), Origin::default(), 5000);
         }
         assert!(records.count <= 10 && records.of(b"popular", 6000).len() <= MAX_PROVIDERS);
-        assert!(records.add(&[0; MAX_KEY + 1], PeerId::random(), Vec::new(), 5000).is_err());
+        assert!(
+            records
+                .add(&[0; MAX_KEY + 1], PeerId::random(), Vec::new(), 5000)
+                .is_err()
+        );
     }
 
     #[test]
@@ -364,16 +488,29 @@ mod tests {
         let mut records = ProviderStore::new(PeerId::random(), 100);
         records.keep_from(b"honest", honest, Origin::default(), 1000);
         for i in 0..100_000u32 {
-            records.keep_from(&i.to_be_bytes(), greedy, Origin::default(), 2000 + u64::from(i));
+            records.keep_from(
+                &i.to_be_bytes(),
+                greedy,
+                Origin::default(),
+                2000 + u64::from(i),
+            );
         }
         assert_eq!(records.of(b"honest", 3000).len(), 1);
-        assert_eq!(records.of(&99_999u32.to_be_bytes(), 3000).len(), 1, "the newest of its own are kept");
+        assert_eq!(
+            records.of(&99_999u32.to_be_bytes(), 3000).len(),
+            1,
+            "the newest of its own are kept"
+        );
         assert_eq!(records.of(&99_900u32.to_be_bytes(), 3000).len(), 0);
     }
 
     #[test]
     fn records_persist_and_expire() {
-        let (local, other, store) = (PeerId::random(), PeerId::random(), MemoryDhtStore::default());
+        let (local, other, store) = (
+            PeerId::random(),
+            PeerId::random(),
+            MemoryDhtStore::default(),
+        );
         let now = time::unix_ms();
         let mut records = ProviderStore::new(local, 100);
         records.add_own(b"mine", now);
@@ -382,7 +519,12 @@ mod tests {
         records.evict(b"gone", &other);
         records.keep_from(b"old", other, Origin::default(), now - TTL_MS);
         store.write(records.pending_writes.take()).unwrap();
-        store.write(vec![(b"rubbish".to_vec(), Some(vec![1])), (b"r".to_vec(), Some(vec![255; 20]))]).unwrap();
+        store
+            .write(vec![
+                (b"rubbish".to_vec(), Some(vec![1])),
+                (b"r".to_vec(), Some(vec![255; 20])),
+            ])
+            .unwrap();
         let (mut back, _) = ProviderStore::load(local, 100, &store);
         assert_eq!(back.of(b"mine", now), vec![(local, vec![])]);
         assert_eq!(back.of(b"theirs", now), records.of(b"theirs", now));
@@ -397,14 +539,26 @@ mod tests {
     #[test]
     fn sybil_identities_of_one_ip_evict_each_other_only() {
         let mut records = ProviderStore::new(PeerId::random(), 1000);
-        let from = |ip: [u8; 4], proven| Origin { ip: Some(ip.into()), proven };
+        let from = |ip: [u8; 4], proven| Origin {
+            ip: Some(ip.into()),
+            proven,
+        };
         let (honest, proven) = (PeerId::random(), PeerId::random());
         records.keep_from(b"key", honest, from([10, 0, 0, 1], false), 1000);
         records.keep_from(b"key", proven, from([10, 0, 0, 9], true), 1001);
         for i in 0..100 {
-            records.keep_from(b"key", PeerId::random(), from([10, 0, 0, 9], false), 2000 + i);
+            records.keep_from(
+                b"key",
+                PeerId::random(),
+                from([10, 0, 0, 9], false),
+                2000 + i,
+            );
         }
-        let kept: Vec<_> = records.of(b"key", 3000).into_iter().map(|(peer, _)| peer).collect();
+        let kept: Vec<_> = records
+            .of(b"key", 3000)
+            .into_iter()
+            .map(|(peer, _)| peer)
+            .collect();
         assert!(kept.len() == MAX_PROVIDERS && kept.contains(&honest) && kept.contains(&proven));
     }
 
@@ -412,11 +566,20 @@ mod tests {
     fn addresses_in_a_response_are_limited() {
         let mut records = ProviderStore::new(PeerId::random(), 1000);
         for _ in 0..MAX_PROVIDERS {
-            let long = |i| format!("/dns/{i}.{}/tcp/1", "a".repeat(150)).parse().unwrap();
-            records.add(b"key", PeerId::random(), (0..16).map(long).collect(), 1000).unwrap();
+            let long = |i| {
+                format!("/dns/{i}.{}/tcp/1", "a".repeat(150))
+                    .parse()
+                    .unwrap()
+            };
+            records
+                .add(b"key", PeerId::random(), (0..16).map(long).collect(), 1000)
+                .unwrap();
         }
         let of = records.of(b"key", 1000);
-        let bytes: usize = of.iter().map(|(peer, addrs)| wire::peer(*peer, addrs).encoded_len()).sum();
+        let bytes: usize = of
+            .iter()
+            .map(|(peer, addrs)| wire::peer(*peer, addrs).encoded_len())
+            .sum();
         // The other half of a response is for the closest peers.
         assert!(of.iter().all(|(_, addrs)| addrs.len() > 4) && bytes < wire::MAX_REQUEST_BYTES / 2);
     }

@@ -25,13 +25,19 @@ pub(super) struct MovedProviders {
 
 impl Default for MovedProviders {
     fn default() -> Self {
-        MovedProviders { lookups: Semaphore::new(MAX_LOOKUPS), gone: Mutex::default() }
+        MovedProviders {
+            lookups: Semaphore::new(MAX_LOOKUPS),
+            gone: Mutex::default(),
+        }
     }
 }
 
 /// Whether another address may help.
 fn may_have_moved(dialled: &Result<(), NetError>) -> bool {
-    !matches!(dialled, Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))
+    !matches!(
+        dialled,
+        Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. })
+    )
 }
 
 impl Dht {
@@ -43,7 +49,10 @@ impl Dht {
             return dialled;
         }
         match self.find_peer(peer).await {
-            Ok(found) => self.dial_others(peer, found, &tried).await.unwrap_or(dialled),
+            Ok(found) => self
+                .dial_others(peer, found, &tried)
+                .await
+                .unwrap_or(dialled),
             Err(unknown) if tried.is_empty() => Err(unknown),
             Err(_) => dialled,
         }
@@ -64,7 +73,11 @@ impl Dht {
                 found = &mut found => return if found { Ok(()) } else { dial.await },
             },
         };
-        if may_have_moved(&dialled) && found.await { Ok(()) } else { dialled }
+        if may_have_moved(&dialled) && found.await {
+            Ok(())
+        } else {
+            dialled
+        }
     }
 
     /// Looks up a provider; true when it is connected then.

@@ -29,12 +29,19 @@ pub(in super::super) struct Servers {
 
 impl Servers {
     /// The DHTs over these remotes; none runs yet.
-    pub(in super::super) fn new(local: PeerId, remotes: Vec<SwarmRemote>, records: Arc<Records>) -> Self {
+    pub(in super::super) fn new(
+        local: PeerId,
+        remotes: Vec<SwarmRemote>,
+        records: Arc<Records>,
+    ) -> Self {
         let dht = |remote: SwarmRemote| {
             let diverse = remote.is_public();
             Arc::new(Kademlia::new(local, remote, records.clone(), diverse))
         };
-        Servers { dhts: remotes.into_iter().map(dht).collect(), records: records.clone() }
+        Servers {
+            dhts: remotes.into_iter().map(dht).collect(),
+            records: records.clone(),
+        }
     }
 
     pub(super) fn dhts(&self) -> Arc<[Arc<Kademlia<SwarmRemote>>]> {
@@ -42,26 +49,41 @@ impl Servers {
     }
 
     /// Starts upkeep, and answers requests of the DHT at `at` while `serving` is true.
-    pub(in super::super) fn start(&self, at: usize, streams: &Streams, serving: watch::Receiver<bool>, tasks: &Tasks) {
+    pub(in super::super) fn start(
+        &self,
+        at: usize,
+        streams: &Streams,
+        serving: watch::Receiver<bool>,
+        tasks: &Tasks,
+    ) {
         let dht = self.dhts[at].clone();
         // A client of a local DHT meets servers by its searches: it would connect to the whole neighbourhood for nothing.
         if *serving.borrow() || dht.remote.is_public() {
             tasks.spawn("dht refresh", refresh(dht.clone()));
         }
-        tasks.spawn("dht server", server::serve(dht, streams.clone(), serving, tasks.clone()));
+        tasks.spawn(
+            "dht server",
+            server::serve(dht, streams.clone(), serving, tasks.clone()),
+        );
     }
 
     /// Adds servers known from earlier, which a lookup asks when it knows no others.
     pub(in super::super) fn restore(&self, peers: impl IntoIterator<Item = PeerId>) {
         for peer in peers {
-            self.dhts.iter().for_each(|dht| dht.table().restore(peer, time::now()));
+            self.dhts
+                .iter()
+                .for_each(|dht| dht.table().restore(peer, time::now()));
         }
     }
 
     /// Takes a peer's identify message, once its addresses are in the address book.
     pub(in super::super) fn identified(&self, peer: PeerId, info: &identify::Info) {
         for dht in self.dhts.iter() {
-            if info.protocols.iter().any(|name| name.as_ref() == dht.remote.protocol) {
+            if info
+                .protocols
+                .iter()
+                .any(|name| name.as_ref() == dht.remote.protocol)
+            {
                 dht.met(peer);
             } else {
                 dht.table().remove(&peer);
@@ -79,7 +101,9 @@ impl Servers {
     /// Removes expired records, and servers that have long been unreachable.
     pub(in super::super) fn sweep(&self) {
         self.records.sweep();
-        self.dhts.iter().for_each(|dht| dht.table().sweep(time::now()));
+        self.dhts
+            .iter()
+            .for_each(|dht| dht.table().sweep(time::now()));
     }
 }
 
@@ -88,7 +112,10 @@ async fn refresh(dht: Arc<Kademlia<SwarmRemote>>) {
     loop {
         // Nodes that start together do not refresh together for ever.
         let interval = INTERVAL.mul_f64(0.75 + random::fraction() / 2.0);
-        if tokio::time::timeout(interval, dht.joined.notified()).await.is_ok() {
+        if tokio::time::timeout(interval, dht.joined.notified())
+            .await
+            .is_ok()
+        {
             tokio::time::sleep(SETTLE).await;
         }
         dht.refresh().await;

@@ -32,7 +32,11 @@ impl Region {
 
     /// The servers that store the record of a position.
     pub(super) fn closest(&self, position: &KadId) -> Vec<PeerId> {
-        let mut all: Vec<_> = self.servers.iter().map(|(server, peer)| (distance(position, server), peer)).collect();
+        let mut all: Vec<_> = self
+            .servers
+            .iter()
+            .map(|(server, peer)| (distance(position, server), peer))
+            .collect();
         if all.len() > K {
             all.select_nth_unstable_by_key(K, |(distance, _)| *distance);
         }
@@ -41,7 +45,13 @@ impl Region {
 
     /// Whether the closest servers of each of its positions lie inside.
     fn is_sufficient(&self) -> bool {
-        self.bits == 0 || self.servers.keys().filter(|server| self.contains(server)).count() >= K
+        self.bits == 0
+            || self
+                .servers
+                .keys()
+                .filter(|server| self.contains(server))
+                .count()
+                >= K
     }
 }
 
@@ -49,12 +59,24 @@ impl<R: Remote> Kademlia<R> {
     /// The region that one lookup of a key covers.
     pub(super) async fn region(&self, key: &[u8]) -> Region {
         let request = wire::request(MessageType::FindNode, key);
-        let lookup = self.walk(request, None, |_, _| ControlFlow::Continue(())).await;
-        let servers: BTreeMap<_, _> = lookup.answered_peers().map(|peer| (kad_id(&peer.to_bytes()), peer)).collect();
+        let lookup = self
+            .walk(request, None, |_, _| ControlFlow::Continue(()))
+            .await;
+        let servers: BTreeMap<_, _> = lookup
+            .answered_peers()
+            .map(|peer| (kad_id(&peer.to_bytes()), peer))
+            .collect();
         let expects_many = !self.is_private() && self.table().known() >= K;
         let doubtful = servers.is_empty() || servers.len() < K / 2 && expects_many;
-        let bits = lookup.covered_bits().clamp(if doubtful { DOUBTFUL_BITS } else { 0 }, MAX_BITS);
-        Region { position: kad_id(key), bits, servers, doubtful }
+        let bits = lookup
+            .covered_bits()
+            .clamp(if doubtful { DOUBTFUL_BITS } else { 0 }, MAX_BITS);
+        Region {
+            position: kad_id(key),
+            bits,
+            servers,
+            doubtful,
+        }
     }
 
     /// Doubles a region until it has [`K`] servers, or is the whole DHT.
@@ -69,7 +91,8 @@ impl<R: Remote> Kademlia<R> {
                 if part.doubtful || lookups == MAX_LOOKUPS {
                     return;
                 }
-                unknown.extend((bits..part.bits).map(|bit| (flipped(&part.position, bit), bit + 1)));
+                unknown
+                    .extend((bits..part.bits).map(|bit| (flipped(&part.position, bit), bit + 1)));
             }
             region.bits -= 1;
         }
@@ -78,7 +101,13 @@ impl<R: Remote> Kademlia<R> {
     /// About how many leading bits the positions of two neighbouring regions share, judged by the servers around this node.
     pub(super) fn area_bits(&self) -> usize {
         let own = kad_id(&self.local.to_bytes());
-        let farthest = self.table().closest(&own, K).get(K - 1).map(|peer| kad_id(&peer.to_bytes()));
-        farthest.map_or(0, |position| common_bits(&position, &own).clamp(1, MAX_BITS) - 1)
+        let farthest = self
+            .table()
+            .closest(&own, K)
+            .get(K - 1)
+            .map(|peer| kad_id(&peer.to_bytes()));
+        farthest.map_or(0, |position| {
+            common_bits(&position, &own).clamp(1, MAX_BITS) - 1
+        })
     }
 }

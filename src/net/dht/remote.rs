@@ -36,21 +36,30 @@ pub(in super::super) struct SwarmRemote {
 }
 
 impl Remote for SwarmRemote {
-    fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
+    fn exchange(
+        &self,
+        peer: PeerId,
+        messages: Vec<Message>,
+    ) -> BoxFuture<'_, Result<Message, NetError>> {
         let limit = REQUEST_TIMEOUT + RECORD_TIMEOUT * messages.len() as u32;
         let exchange = async move {
             let failed = |_| NetError::Closed { peer };
             let mut stream = self.streams.propose(peer, self.protocol, None).await?;
             // Only now is it known by which address a saved or named server is reached.
             if self.is_outside(&peer) {
-                return Err(NetError::Unsupported { peer, protocols: self.protocol.into() });
+                return Err(NetError::Unsupported {
+                    peer,
+                    protocols: self.protocol.into(),
+                });
             }
             if send(&mut stream, &messages).await.is_err() {
                 // Every request may be repeated.
                 (_, stream) = self.streams.open_on(peer, &[self.protocol], None).await?;
                 send(&mut stream, &messages).await.map_err(failed)?;
             }
-            let answer = wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &self.read_permits).await.map_err(failed)?;
+            let answer = wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &self.read_permits)
+                .await
+                .map_err(failed)?;
             // With the answer here, an error on close does not matter.
             let _ = stream.close().await;
             Ok(answer)
@@ -58,7 +67,10 @@ impl Remote for SwarmRemote {
         Box::pin(async move {
             match tokio::time::timeout(limit, exchange).await {
                 Ok(done) => done,
-                Err(_) => Err(NetError::Timeout { what: "a DHT request", limit }),
+                Err(_) => Err(NetError::Timeout {
+                    what: "a DHT request",
+                    limit,
+                }),
             }
         })
     }
@@ -72,15 +84,25 @@ impl Remote for SwarmRemote {
     }
 
     fn learn(&self, peer: PeerId, addrs: Vec<Multiaddr>) {
-        self.dialer.book.learn(peer, &self.admitted(addrs), AddressSource::ThirdParty);
+        self.dialer
+            .book
+            .learn(peer, &self.admitted(addrs), AddressSource::ThirdParty);
     }
 
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.dialer.book.addresses_of(peer)) }
+        if self.is_outside(peer) {
+            Vec::new()
+        } else {
+            self.admitted(self.dialer.book.addresses_of(peer))
+        }
     }
 
     fn browser_addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.dialer.book.browser_addresses_of(peer)) }
+        if self.is_outside(peer) {
+            Vec::new()
+        } else {
+            self.admitted(self.dialer.book.browser_addresses_of(peer))
+        }
     }
 
     fn own_addresses(&self) -> Vec<Multiaddr> {
@@ -127,13 +149,23 @@ impl SwarmRemote {
         filter: PeerFilter,
         max_connections: u32,
     ) -> Self {
-        SwarmRemote { protocol, scope, streams, dialer, filter, max_connections, read_permits: wire::read_permits() }
+        SwarmRemote {
+            protocol,
+            scope,
+            streams,
+            dialer,
+            filter,
+            max_connections,
+            read_permits: wire::read_permits(),
+        }
     }
 
     /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers there speak that protocol
     /// too, for their own networks; they must neither learn private addresses nor name any. A cluster's masters may.
     pub(super) fn is_outside(&self, peer: &PeerId) -> bool {
-        self.scope == Scope::Local && self.dialer.state.is_far(peer) && !self.streams.tagged(HUB).contains(peer)
+        self.scope == Scope::Local
+            && self.dialer.state.is_far(peer)
+            && !self.streams.tagged(HUB).contains(peer)
     }
 
     /// Whether an address of the peer may be named in this DHT: else the peer is no server for others.

@@ -56,14 +56,22 @@ pub(super) async fn serve(
 /// Providers stay: one that is named without an address is looked up.
 fn remove_addresses(message: &mut wire::Message) {
     message.closer_peers.clear();
-    message.provider_peers.iter_mut().for_each(|provider| provider.addrs.clear());
+    message
+        .provider_peers
+        .iter_mut()
+        .for_each(|provider| provider.addrs.clear());
 }
 
 async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits: Arc<Semaphore>) {
-    let Inbound { peer, mut stream, .. } = inbound;
+    let Inbound {
+        peer, mut stream, ..
+    } = inbound;
     stream.ignore_for_keep_alive();
-    while let Ok(Ok(mut request)) =
-        tokio::time::timeout(IDLE, wire::read(&mut stream, MAX_REQUEST_BYTES, &read_permits)).await
+    while let Ok(Ok(mut request)) = tokio::time::timeout(
+        IDLE,
+        wire::read(&mut stream, MAX_REQUEST_BYTES, &read_permits),
+    )
+    .await
     {
         let is_outside = dht.remote.is_outside(&peer);
         if is_outside {
@@ -75,7 +83,8 @@ async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits:
                 if is_outside {
                     remove_addresses(&mut answer);
                 }
-                let written = tokio::time::timeout(WRITE_TIMEOUT, wire::write(&mut stream, &[answer])).await;
+                let written =
+                    tokio::time::timeout(WRITE_TIMEOUT, wire::write(&mut stream, &[answer])).await;
                 if !matches!(written, Ok(Ok(()))) {
                     return;
                 }

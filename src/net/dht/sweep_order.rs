@@ -32,7 +32,12 @@ impl SweepOrder {
     /// A sweep that leaves out the slices before `first`. Its file is in `dir`.
     pub(crate) fn new(dir: &Path, first: u8) -> Self {
         let file = SpooledTempFile::new_in(MEMORY_BYTES, dir);
-        SweepOrder { file, pages: Vec::new(), counts: [0; SLICES], next: first.into() }
+        SweepOrder {
+            file,
+            pages: Vec::new(),
+            counts: [0; SLICES],
+            next: first.into(),
+        }
     }
 
     /// Adds the CIDs of a page that get records. After an error the earlier pages are intact.
@@ -62,7 +67,9 @@ impl SweepOrder {
 
     /// The first slice of the next batch; `None` after the last.
     pub(crate) fn next_slice(&self) -> Option<u8> {
-        u8::try_from(self.next).ok().filter(|_| self.remaining() > 0)
+        u8::try_from(self.next)
+            .ok()
+            .filter(|_| self.remaining() > 0)
     }
 
     /// The next neighbouring CIDs.
@@ -95,7 +102,14 @@ pub(super) mod tests {
     use crate::base::{Codec, Hash};
 
     pub(in super::super) fn cids(numbers: Range<u64>) -> Vec<Cid> {
-        numbers.map(|n| Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&n.to_be_bytes()).unwrap())).collect()
+        numbers
+            .map(|n| {
+                Cid::new_v1(
+                    Codec::Raw.code(),
+                    Hash::Sha2_256.digest(&n.to_be_bytes()).unwrap(),
+                )
+            })
+            .collect()
     }
 
     fn slice(cid: &Cid) -> u8 {
@@ -107,13 +121,25 @@ pub(super) mod tests {
         let (dir, all) = (tempfile::tempdir().unwrap(), cids(0..4 * BATCH));
         let mut order = SweepOrder::new(dir.path(), 3);
         all.chunks(5000).for_each(|page| order.push(page).unwrap());
-        order.push(&[Cid::new_v1(Codec::Raw.code(), Hash::Identity.digest(b"inline").unwrap())]).unwrap();
+        order
+            .push(&[Cid::new_v1(
+                Codec::Raw.code(),
+                Hash::Identity.digest(b"inline").unwrap(),
+            )])
+            .unwrap();
         assert!(order.file.is_rolled());
         let mut left: HashSet<_> = all.iter().filter(|cid| slice(cid) >= 3).collect();
         while let Some(first) = order.next_slice() {
             assert_eq!(order.remaining(), left.len() as u64);
-            let (batch, last) = (order.next_batch().unwrap(), order.next_slice().map_or(255, |next| next - 1));
-            assert!(batch.iter().all(|cid| left.remove(cid) && (first..=last).contains(&slice(cid))));
+            let (batch, last) = (
+                order.next_batch().unwrap(),
+                order.next_slice().map_or(255, |next| next - 1),
+            );
+            assert!(
+                batch
+                    .iter()
+                    .all(|cid| left.remove(cid) && (first..=last).contains(&slice(cid)))
+            );
         }
         assert!(left.is_empty());
     }
@@ -123,7 +149,11 @@ pub(super) mod tests {
         let (dir, page) = (tempfile::tempdir().unwrap(), cids(0..BATCH));
         let mut order = SweepOrder::new(&dir.path().join("missing"), 0);
         assert_eq!((0..9).take_while(|_| order.push(&page).is_ok()).count(), 3);
-        let batches = std::iter::from_fn(|| order.next_slice().map(|_| order.next_batch().unwrap().len() as u64));
+        let batches = std::iter::from_fn(|| {
+            order
+                .next_slice()
+                .map(|_| order.next_batch().unwrap().len() as u64)
+        });
         assert_eq!(batches.sum::<u64>(), 3 * BATCH);
     }
 }

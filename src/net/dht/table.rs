@@ -60,7 +60,11 @@ pub(super) struct RoutingTable {
 impl RoutingTable {
     /// An empty table; `diverse` limits the servers of one IP network.
     pub(super) fn new(local: &PeerId, diverse: bool) -> Self {
-        RoutingTable { local: kad_id(&local.to_bytes()), diverse, buckets: Vec::new() }
+        RoutingTable {
+            local: kad_id(&local.to_bytes()),
+            diverse,
+            buckets: Vec::new(),
+        }
     }
 
     fn bucket(&mut self, position: &KadId) -> &mut Vec<Entry> {
@@ -73,8 +77,12 @@ impl RoutingTable {
 
     /// The servers that answer, by bucket, with the time of their last answer.
     pub(super) fn buckets(&self) -> Vec<Vec<(PeerId, Instant)>> {
-        let answering = |entry: &Entry| (entry.failures == 0).then_some((entry.peer, entry.answered));
-        self.buckets.iter().map(|bucket| bucket.iter().filter_map(answering).collect()).collect()
+        let answering =
+            |entry: &Entry| (entry.failures == 0).then_some((entry.peer, entry.answered));
+        self.buckets
+            .iter()
+            .map(|bucket| bucket.iter().filter_map(answering).collect())
+            .collect()
     }
 
     fn entries(&self) -> impl Iterator<Item = &Entry> {
@@ -87,23 +95,40 @@ impl RoutingTable {
         let (position, network) = (kad_id(&peer.to_bytes()), ip.map(IpNetwork::from));
         let limited = self.diverse && network.is_some();
         let alike = |entry: &&Entry| limited && entry.network == network && entry.peer != peer;
-        let in_table = if limited { self.entries().filter(alike).count() } else { 0 };
+        let in_table = if limited {
+            self.entries().filter(alike).count()
+        } else {
+            0
+        };
         let bucket = self.bucket(&position);
         if let Some(entry) = bucket.iter_mut().find(|entry| entry.peer == peer) {
             (entry.failures, entry.answered, entry.network) = (0, now, network.or(entry.network));
             return true;
         }
-        if in_table >= MAX_OF_NETWORK || bucket.iter().filter(alike).count() >= MAX_OF_NETWORK_IN_BUCKET {
+        if in_table >= MAX_OF_NETWORK
+            || bucket.iter().filter(alike).count() >= MAX_OF_NETWORK_IN_BUCKET
+        {
             return false;
         }
         if bucket.len() >= K {
-            let worst = bucket.iter().enumerate().filter(|(_, entry)| entry.failures > 0);
-            let Some((worst, _)) = worst.max_by_key(|(_, entry)| (entry.failures, now - entry.answered)) else {
+            let worst = bucket
+                .iter()
+                .enumerate()
+                .filter(|(_, entry)| entry.failures > 0);
+            let Some((worst, _)) =
+                worst.max_by_key(|(_, entry)| (entry.failures, now - entry.answered))
+            else {
                 return false;
             };
             bucket.swap_remove(worst);
         }
-        bucket.push(Entry { peer, position, network, failures: 0, answered: now });
+        bucket.push(Entry {
+            peer,
+            position,
+            network,
+            failures: 0,
+            answered: now,
+        });
         true
     }
 
@@ -112,7 +137,13 @@ impl RoutingTable {
         let position = kad_id(&peer.to_bytes());
         let bucket = self.bucket(&position);
         if bucket.len() < K && bucket.iter().all(|entry| entry.peer != peer) {
-            bucket.push(Entry { peer, position, network: None, failures: 1, answered: now });
+            bucket.push(Entry {
+                peer,
+                position,
+                network: None,
+                failures: 1,
+                answered: now,
+            });
         }
     }
 
@@ -126,21 +157,28 @@ impl RoutingTable {
 
     /// Removes a peer that is no server any more.
     pub(super) fn remove(&mut self, peer: &PeerId) {
-        self.bucket(&kad_id(&peer.to_bytes())).retain(|entry| entry.peer != *peer);
+        self.bucket(&kad_id(&peer.to_bytes()))
+            .retain(|entry| entry.peer != *peer);
     }
 
     /// Removes servers that have not answered for a day.
     pub(super) fn sweep(&mut self, now: Instant) {
         for bucket in &mut self.buckets {
-            bucket.retain(|entry| entry.failures == 0 || now.saturating_duration_since(entry.answered) < MAX_AGE);
+            bucket.retain(|entry| {
+                entry.failures == 0 || now.saturating_duration_since(entry.answered) < MAX_AGE
+            });
         }
     }
 
     /// The servers closest to a position, closest first: those that answer, or else those that did.
     pub(super) fn closest(&self, target: &KadId, count: usize) -> Vec<PeerId> {
         let answers = !self.is_empty();
-        let known = self.entries().filter(|entry| !answers || entry.failures == 0);
-        let mut known: Vec<_> = known.map(|entry| (distance(target, &entry.position), entry.peer)).collect();
+        let known = self
+            .entries()
+            .filter(|entry| !answers || entry.failures == 0);
+        let mut known: Vec<_> = known
+            .map(|entry| (distance(target, &entry.position), entry.peer))
+            .collect();
         if known.len() > count {
             known.select_nth_unstable_by_key(count, |(distance, _)| *distance);
             known.truncate(count);
@@ -151,7 +189,9 @@ impl RoutingTable {
 
     /// The servers that count as answering, but have not been heard lately.
     pub(super) fn silent(&self, now: Instant) -> Vec<PeerId> {
-        let silent = self.entries().filter(|entry| entry.failures == 0 && now >= entry.answered + MAX_SILENCE);
+        let silent = self
+            .entries()
+            .filter(|entry| entry.failures == 0 && now >= entry.answered + MAX_SILENCE);
         silent.map(|entry| entry.peer).collect()
     }
 
@@ -172,7 +212,10 @@ impl RoutingTable {
 
     /// The index of the last bucket with a server that answers: more than that many bits are shared with none.
     pub(super) fn depth(&self) -> usize {
-        self.buckets.iter().rposition(|bucket| bucket.iter().any(|entry| entry.failures == 0)).unwrap_or(0)
+        self.buckets
+            .iter()
+            .rposition(|bucket| bucket.iter().any(|entry| entry.failures == 0))
+            .unwrap_or(0)
     }
 }
 
@@ -185,14 +228,23 @@ mod tests {
     fn far(local: &PeerId, count: usize) -> Vec<PeerId> {
         let here = kad_id(&local.to_bytes());
         let far = |peer: &PeerId| common_bits(&kad_id(&peer.to_bytes()), &here) == 0;
-        std::iter::repeat_with(PeerId::random).filter(far).take(count).collect()
+        std::iter::repeat_with(PeerId::random)
+            .filter(far)
+            .take(count)
+            .collect()
     }
 
     #[test]
     fn a_full_bucket_takes_new_servers_for_those_that_fail_only() {
         let (local, now) = (PeerId::random(), time::now());
         let (mut table, peers) = (RoutingTable::new(&local, false), far(&local, K + 2));
-        assert_eq!(peers.iter().filter(|peer| table.insert(**peer, None, now)).count(), K);
+        assert_eq!(
+            peers
+                .iter()
+                .filter(|peer| table.insert(**peer, None, now))
+                .count(),
+            K
+        );
         table.failed(&peers[3]);
         table.failed(&peers[7]);
         table.failed(&peers[7]);
@@ -210,7 +262,9 @@ mod tests {
         let (local, now) = (PeerId::random(), time::now());
         let mut table = RoutingTable::new(&local, false);
         let peers = far(&local, 5);
-        peers[1..].iter().for_each(|peer| assert!(table.insert(*peer, None, now)));
+        peers[1..]
+            .iter()
+            .for_each(|peer| assert!(table.insert(*peer, None, now)));
         table.restore(peers[0], now);
         assert_eq!((table.len(), table.closest(&kad_id(b"x"), 9).len()), (4, 4));
         peers.iter().for_each(|peer| table.failed(peer));
@@ -228,10 +282,22 @@ mod tests {
         let ip = |last: u8| Some(IpAddr::from([198, 18, 0, last]));
         for (diverse, most) in [(true, MAX_OF_NETWORK), (false, 60)] {
             let mut table = RoutingTable::new(&local, diverse);
-            let added = (0..200).filter(|i| table.insert(PeerId::random(), ip(*i), now)).count();
-            assert!(if diverse { added == most } else { added >= most }, "{added}");
+            let added = (0..200)
+                .filter(|i| table.insert(PeerId::random(), ip(*i), now))
+                .count();
+            assert!(
+                if diverse {
+                    added == most
+                } else {
+                    added >= most
+                },
+                "{added}"
+            );
             let other = far(&local, 1)[0];
-            assert_eq!(table.insert(other, Some([198, 19, 0, 1].into()), now), diverse);
+            assert_eq!(
+                table.insert(other, Some([198, 19, 0, 1].into()), now),
+                diverse
+            );
         }
     }
 }

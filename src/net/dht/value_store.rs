@@ -38,12 +38,18 @@ fn size(key: &[u8], value: &[u8]) -> usize {
 
 impl ValueStore {
     pub(in super::super) fn new(pending_writes: Arc<PendingWrites>) -> Self {
-        ValueStore { records: HashMap::new(), bytes: 0, pending_writes }
+        ValueStore {
+            records: HashMap::new(),
+            bytes: 0,
+            pending_writes,
+        }
     }
 
     /// Restores a record from its row in the store; false when it is damaged or has expired.
     pub(super) fn restore(&mut self, key: &[u8], row: &[u8], now_ms: u64) -> bool {
-        let Some((expires_ms, value)) = row.split_first_chunk::<8>() else { return false };
+        let Some((expires_ms, value)) = row.split_first_chunk::<8>() else {
+            return false;
+        };
         let expires_ms = u64::from_be_bytes(*expires_ms).min(now_ms + TTL_MS);
         let valid = expires_ms > now_ms && validate(key, value, now_ms).is_ok();
         if valid {
@@ -55,12 +61,18 @@ impl ValueStore {
     /// Stores a value unless a newer one is there.
     pub(super) fn put(&mut self, key: &[u8], value: &Bytes, now_ms: u64) -> Result<(), ValueError> {
         let version = validate(key, value, now_ms)?;
-        let known = self.records.get(key).and_then(|stored| validate(key, &stored.value, now_ms).ok());
+        let known = self
+            .records
+            .get(key)
+            .and_then(|stored| validate(key, &stored.value, now_ms).ok());
         if known.is_some_and(|known| known > version) {
             return Err(ValueError::Old);
         }
         let expires_ms = now_ms + TTL_MS;
-        self.pending_writes.put(row(key), Some([&expires_ms.to_be_bytes()[..], value].concat()));
+        self.pending_writes.put(
+            row(key),
+            Some([&expires_ms.to_be_bytes()[..], value].concat()),
+        );
         // A copy: the value may be a slice of a large message.
         self.insert(key, Bytes::copy_from_slice(value), expires_ms);
         Ok(())
@@ -68,11 +80,20 @@ impl ValueStore {
 
     fn insert(&mut self, key: &[u8], value: Bytes, expires_ms: u64) {
         self.bytes += size(key, &value);
-        if let Some(old) = self.records.insert(key.to_vec(), Stored { value, expires_ms }) {
+        if let Some(old) = self
+            .records
+            .insert(key.to_vec(), Stored { value, expires_ms })
+        {
             self.bytes -= size(key, &old.value);
         }
         while self.bytes > MAX_BYTES {
-            let Some(oldest) = self.records.iter().min_by_key(|(_, stored)| stored.expires_ms) else { return };
+            let Some(oldest) = self
+                .records
+                .iter()
+                .min_by_key(|(_, stored)| stored.expires_ms)
+            else {
+                return;
+            };
             let oldest = oldest.0.clone();
             self.remove(&oldest);
         }
@@ -87,8 +108,13 @@ impl ValueStore {
 
     /// The value of a key, if it is still valid.
     pub(super) fn get(&self, key: &[u8], now_ms: u64) -> Option<Bytes> {
-        let stored = self.records.get(key).filter(|stored| stored.expires_ms > now_ms)?;
-        validate(key, &stored.value, now_ms).is_ok().then(|| stored.value.clone())
+        let stored = self
+            .records
+            .get(key)
+            .filter(|stored| stored.expires_ms > now_ms)?;
+        validate(key, &stored.value, now_ms)
+            .is_ok()
+            .then(|| stored.value.clone())
     }
 
     /// The value of a key, even if it has expired.
@@ -98,7 +124,8 @@ impl ValueStore {
 
     /// Removes expired records.
     pub(super) fn sweep(&mut self, now_ms: u64) {
-        let expired = |(key, stored): (&Vec<u8>, &Stored)| (stored.expires_ms <= now_ms).then(|| key.clone());
+        let expired =
+            |(key, stored): (&Vec<u8>, &Stored)| (stored.expires_ms <= now_ms).then(|| key.clone());
         for key in self.records.iter().filter_map(expired).collect::<Vec<_>>() {
             self.remove(&key);
         }
@@ -118,7 +145,11 @@ mod tests {
 
     #[test]
     fn a_newer_value_replaces_an_older_one_and_is_restored() {
-        let (pending, keypair, now) = (Arc::new(PendingWrites::default()), Keypair::generate_ed25519(), 1_000_000);
+        let (pending, keypair, now) = (
+            Arc::new(PendingWrites::default()),
+            Keypair::generate_ed25519(),
+            1_000_000,
+        );
         let mut values = ValueStore::new(pending.clone());
         let ((key, first), (_, second)) = (record(&keypair, 1, UNTIL), record(&keypair, 2, UNTIL));
         let (first, second) = (Bytes::from(first), Bytes::from(second));
@@ -127,7 +158,10 @@ mod tests {
         assert_eq!(values.get(&key, now), Some(second.clone()));
         let (written, value) = pending.take().remove(0);
         let mut again = ValueStore::new(pending.clone());
-        assert!(again.restore(&written[1..], &value.unwrap(), now) && !again.restore(&key, b"short", now));
+        assert!(
+            again.restore(&written[1..], &value.unwrap(), now)
+                && !again.restore(&key, b"short", now)
+        );
         assert_eq!(again.get(&key, now), Some(second));
         again.sweep(now + TTL_MS);
         assert_eq!((again.get(&key, now), again.bytes), (None, 0));
@@ -142,6 +176,8 @@ mod tests {
             values.insert(&i.to_be_bytes(), Bytes::from(vec![0; 10_000]), u64::from(i));
             assert!(values.bytes <= MAX_BYTES);
         }
-        assert!(values.records.contains_key(&2999u32.to_be_bytes()[..]) && values.records.len() > 1500);
+        assert!(
+            values.records.contains_key(&2999u32.to_be_bytes()[..]) && values.records.len() > 1500
+        );
     }
 }

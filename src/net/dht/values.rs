@@ -25,10 +25,18 @@ pub(super) fn validate(key: &[u8], value: &[u8], now_ms: u64) -> Result<Version,
     if value.len() > MAX_RECORD_BYTES {
         return Err(RecordError::TooLarge(value.len()).into());
     }
-    let name = |prefix: &[u8]| key.strip_prefix(prefix).and_then(|name| PeerId::from_bytes(name).ok());
+    let name = |prefix: &[u8]| {
+        key.strip_prefix(prefix)
+            .and_then(|name| PeerId::from_bytes(name).ok())
+    };
     if let Some(peer) = name(b"/pk/") {
-        let public = PublicKey::try_decode_protobuf(value).map_err(|_| RecordError::Damaged("it is no public key"))?;
-        return if public.to_peer_id() == peer { Ok((0, Timestamp::MAX)) } else { Err(RecordError::Forged.into()) };
+        let public = PublicKey::try_decode_protobuf(value)
+            .map_err(|_| RecordError::Damaged("it is no public key"))?;
+        return if public.to_peer_id() == peer {
+            Ok((0, Timestamp::MAX))
+        } else {
+            Err(RecordError::Forged.into())
+        };
     }
     let peer = name(b"/ipns/").ok_or(ValueError::UnknownKey)?;
     Ok(Record::verified(&peer, value, now_ms)?.version())
@@ -42,10 +50,26 @@ pub(super) mod tests {
     use crate::base::{Keypair, ipns::Draft};
 
     /// A key, and an IPNS record that is valid until `until`.
-    pub(in super::super) fn record(keypair: &Keypair, sequence: u64, until: &str) -> (Vec<u8>, Vec<u8>) {
+    pub(in super::super) fn record(
+        keypair: &Keypair,
+        sequence: u64,
+        until: &str,
+    ) -> (Vec<u8>, Vec<u8>) {
         let (expires, ttl) = (until.parse().unwrap(), Duration::from_secs(60));
-        let record = Record::sign(keypair, Draft { value: b"/ipfs/bafkqaaa", sequence, expires, ttl, v1: false });
-        ([b"/ipns/", &keypair.public().to_peer_id().to_bytes()[..]].concat(), record.unwrap().bytes().to_vec())
+        let record = Record::sign(
+            keypair,
+            Draft {
+                value: b"/ipfs/bafkqaaa",
+                sequence,
+                expires,
+                ttl,
+                v1: false,
+            },
+        );
+        (
+            [b"/ipns/", &keypair.public().to_peer_id().to_bytes()[..]].concat(),
+            record.unwrap().bytes().to_vec(),
+        )
     }
 
     #[test]
@@ -55,7 +79,10 @@ pub(super) mod tests {
         let end = "2030-01-01T00:00:00Z".parse::<Timestamp>().unwrap();
         let end_ms = end.as_millisecond() as u64;
         assert_eq!(validate(&key, &value, end_ms - 1), Ok((7, end)));
-        assert_eq!(validate(&key, &value, end_ms), Err(RecordError::Expired.into()));
+        assert_eq!(
+            validate(&key, &value, end_ms),
+            Err(RecordError::Expired.into())
+        );
         let (other, _) = record(&Keypair::generate_ed25519(), 7, "2030-01-01T00:00:00Z");
         assert!(validate(&other, &value, 0).is_err());
         for at in 0..value.len() {
@@ -66,6 +93,9 @@ pub(super) mod tests {
         let public = keypair.public().encode_protobuf();
         let pk = [b"/pk/", &keypair.public().to_peer_id().to_bytes()[..]].concat();
         assert!(validate(&pk, &public, 0).is_ok() && validate(&pk, &value, 0).is_err());
-        assert_eq!(validate(b"/other/x", &public, 0), Err(ValueError::UnknownKey));
+        assert_eq!(
+            validate(b"/other/x", &public, 0),
+            Err(ValueError::UnknownKey)
+        );
     }
 }

@@ -48,20 +48,35 @@ pub(super) fn read_permits() -> Semaphore {
 
 /// A request of a type about a key.
 pub(super) fn request(kind: MessageType, key: &[u8]) -> Message {
-    Message { r#type: kind.into(), key: Bytes::copy_from_slice(key), ..Message::default() }
+    Message {
+        r#type: kind.into(),
+        key: Bytes::copy_from_slice(key),
+        ..Message::default()
+    }
 }
 
 /// The encoded form of a peer.
 pub(super) fn peer(id: PeerId, addrs: &[Multiaddr]) -> Peer {
-    let addrs = addrs.iter().map(|address| Bytes::from(address.to_vec())).collect();
-    Peer { id: Bytes::from(id.to_bytes()), addrs, connection: 0 }
+    let addrs = addrs
+        .iter()
+        .map(|address| Bytes::from(address.to_vec()))
+        .collect();
+    Peer {
+        id: Bytes::from(id.to_bytes()),
+        addrs,
+        connection: 0,
+    }
 }
 
 /// The valid peers of a message; their addresses without `/p2p/…`.
 pub(super) fn peers(list: &[Peer]) -> impl Iterator<Item = (PeerId, Vec<Multiaddr>)> + '_ {
     list.iter().filter_map(|peer| {
         let id = PeerId::from_bytes(&peer.id).ok()?;
-        let short = peer.addrs.iter().take(MAX_ADDRESSES).filter(|bytes| bytes.len() <= address::MAX_BYTES);
+        let short = peer
+            .addrs
+            .iter()
+            .take(MAX_ADDRESSES)
+            .filter(|bytes| bytes.len() <= address::MAX_BYTES);
         let addrs = short.filter_map(|bytes| {
             let (address, named) = address::split(&Multiaddr::try_from(bytes.to_vec()).ok()?);
             named.is_none_or(|named| named == id).then_some(address)
@@ -71,7 +86,10 @@ pub(super) fn peers(list: &[Peer]) -> impl Iterator<Item = (PeerId, Vec<Multiadd
 }
 
 /// Writes messages in one piece and flushes.
-pub(super) async fn write<W: AsyncWrite + Unpin>(io: &mut W, messages: &[Message]) -> io::Result<()> {
+pub(super) async fn write<W: AsyncWrite + Unpin>(
+    io: &mut W,
+    messages: &[Message],
+) -> io::Result<()> {
     let mut bytes = Vec::new();
     for message in messages {
         message.encode_length_delimited(&mut bytes)?;
@@ -87,15 +105,27 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
     limit: usize,
     read_permits: &Semaphore,
 ) -> io::Result<Message> {
-    let len = unsigned_varint::aio::read_usize(&mut *io).await.map_err(invalid)?;
+    let len = unsigned_varint::aio::read_usize(&mut *io)
+        .await
+        .map_err(invalid)?;
     if len > limit {
-        return Err(invalid(format!("a DHT message of {len} bytes is over the limit of {limit}")));
+        return Err(invalid(format!(
+            "a DHT message of {len} bytes is over the limit of {limit}"
+        )));
     }
     let (mut bytes, mut permits) = (Vec::new(), Vec::new());
     while bytes.len() < len {
-        let (from, more) = (bytes.len(), bytes.len().max(PIECE_BYTES).min(len - bytes.len()));
+        let (from, more) = (
+            bytes.len(),
+            bytes.len().max(PIECE_BYTES).min(len - bytes.len()),
+        );
         if from > 0 {
-            permits.push(read_permits.acquire_many(more.div_ceil(PIECE_BYTES) as u32).await.map_err(invalid)?);
+            permits.push(
+                read_permits
+                    .acquire_many(more.div_ceil(PIECE_BYTES) as u32)
+                    .await
+                    .map_err(invalid)?,
+            );
         }
         bytes.reserve_exact(more);
         bytes.resize(from + more, 0);
@@ -118,8 +148,12 @@ fn for_each_field<'a>(
         let (tag, wire_type) = decode_key(&mut rest).map_err(invalid)?;
         let mut value = rest;
         skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(invalid)?;
-        let is_delimited = wire_type == WireType::LengthDelimited && decode_varint(&mut value).is_ok();
-        take(is_delimited.then(|| (tag, &value[..value.len() - rest.len()])), &field[..field.len() - rest.len()])?;
+        let is_delimited =
+            wire_type == WireType::LengthDelimited && decode_varint(&mut value).is_ok();
+        take(
+            is_delimited.then(|| (tag, &value[..value.len() - rest.len()])),
+            &field[..field.len() - rest.len()],
+        )?;
     }
     Ok(())
 }
@@ -152,7 +186,9 @@ impl Sample {
         if self.seen <= MAX_PEERS {
             return self.kept.push(peer);
         }
-        let rng = self.rng.get_or_insert_with(|| StdRng::from_seed(random::bytes()));
+        let rng = self
+            .rng
+            .get_or_insert_with(|| StdRng::from_seed(random::bytes()));
         if let Some(slot) = self.kept.get_mut(rng.random_range(0..self.seen)) {
             *slot = peer;
         }
@@ -166,7 +202,9 @@ fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
     let (mut with_address, mut without) = (Sample::default(), Sample::default());
     for_each_field(message, |value, field| {
         match value {
-            Some((CLOSER_PEERS, peer)) if closer.len() < MAX_PEERS => closer.push(truncated_peer(peer)?.0),
+            Some((CLOSER_PEERS, peer)) if closer.len() < MAX_PEERS => {
+                closer.push(truncated_peer(peer)?.0)
+            }
             Some((CLOSER_PEERS, _)) => {}
             Some((PROVIDERS, peer)) => match truncated_peer(peer)? {
                 (peer, true) => with_address.offer(peer),
@@ -176,7 +214,11 @@ fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
         }
         Ok(())
     })?;
-    for (tag, peers) in [(CLOSER_PEERS, closer), (PROVIDERS, with_address.kept), (PROVIDERS, without.kept)] {
+    for (tag, peers) in [
+        (CLOSER_PEERS, closer),
+        (PROVIDERS, with_address.kept),
+        (PROVIDERS, without.kept),
+    ] {
         prost::encoding::bytes::encode_repeated(tag, &peers, &mut out);
     }
     Ok(out)
@@ -194,38 +236,86 @@ mod tests {
         let addrs: Vec<Multiaddr> = vec!["/ip4/127.0.0.1/tcp/4001".parse().unwrap()];
         let mut message = request(MessageType::GetProviders, b"key");
         message.provider_peers.push(peer(id, &addrs));
-        message.provider_peers.push(Peer { id: Bytes::from_static(b"nonsense"), ..Peer::default() });
+        message.provider_peers.push(Peer {
+            id: Bytes::from_static(b"nonsense"),
+            ..Peer::default()
+        });
         let mut out = Cursor::new(Vec::new());
         block_on(write(&mut out, std::slice::from_ref(&message))).unwrap();
         let bytes = out.into_inner();
         let back = block_on(read(&mut &bytes[..], MAX_ANSWER_BYTES, &read_permits())).unwrap();
         assert_eq!(back, message);
-        assert_eq!(peers(&back.provider_peers).collect::<Vec<_>>(), vec![(id, addrs)]);
-        assert!(block_on(read(&mut &bytes[..bytes.len() - 1], MAX_ANSWER_BYTES, &read_permits())).is_err());
-        assert!(block_on(read(&mut &[0xff, 0xff, 0xff, 0x7f][..], MAX_ANSWER_BYTES, &read_permits())).is_err());
-        assert!(block_on(read(&mut &[0xff; 12][..], MAX_ANSWER_BYTES, &read_permits())).is_err());
+        assert_eq!(
+            peers(&back.provider_peers).collect::<Vec<_>>(),
+            vec![(id, addrs)]
+        );
+        assert!(
+            block_on(read(
+                &mut &bytes[..bytes.len() - 1],
+                MAX_ANSWER_BYTES,
+                &read_permits()
+            ))
+            .is_err()
+        );
+        assert!(
+            block_on(read(
+                &mut &[0xff, 0xff, 0xff, 0x7f][..],
+                MAX_ANSWER_BYTES,
+                &read_permits()
+            ))
+            .is_err()
+        );
+        assert!(
+            block_on(read(
+                &mut &[0xff; 12][..],
+                MAX_ANSWER_BYTES,
+                &read_permits()
+            ))
+            .is_err()
+        );
     }
 
     #[test]
     fn large_responses_are_truncated_and_bounded_by_memory_permits() {
-        let addrs: Vec<Multiaddr> = (1..60).map(|port| format!("/ip4/10.0.0.1/tcp/{port}").parse().unwrap()).collect();
+        let addrs: Vec<Multiaddr> = (1..60)
+            .map(|port| format!("/ip4/10.0.0.1/tcp/{port}").parse().unwrap())
+            .collect();
         let mut message = request(MessageType::GetProviders, b"key");
         message.provider_peers = (0..4000).map(|_| peer(PeerId::random(), &addrs)).collect();
         let bytes = message.encode_length_delimited_to_vec();
         assert!(bytes.len() > 2 << 20 && bytes.len() < MAX_ANSWER_BYTES);
         let memory = read_permits();
         let back = block_on(read(&mut &bytes[..], MAX_ANSWER_BYTES, &memory)).unwrap();
-        assert_eq!((back.provider_peers.len(), back.provider_peers[0].addrs.len()), (MAX_PEERS, MAX_ADDRESSES));
-        assert!(back.provider_peers.iter().zip(&message.provider_peers).any(|(kept, first)| kept.id != first.id));
+        assert_eq!(
+            (
+                back.provider_peers.len(),
+                back.provider_peers[0].addrs.len()
+            ),
+            (MAX_PEERS, MAX_ADDRESSES)
+        );
+        assert!(
+            back.provider_peers
+                .iter()
+                .zip(&message.provider_peers)
+                .any(|(kept, first)| kept.id != first.id)
+        );
         assert_eq!(memory.available_permits(), MAX_PIECES);
         // Without free permits a small response is read, a large one waits.
         let held = memory.try_acquire_many(MAX_PIECES as u32).unwrap();
         let small = request(MessageType::FindNode, b"key");
         assert_eq!(
-            block_on(read(&mut &small.encode_length_delimited_to_vec()[..], MAX_ANSWER_BYTES, &memory)).unwrap(),
+            block_on(read(
+                &mut &small.encode_length_delimited_to_vec()[..],
+                MAX_ANSWER_BYTES,
+                &memory
+            ))
+            .unwrap(),
             small
         );
-        let (mut large, mut waiting) = (&bytes[..], std::task::Context::from_waker(std::task::Waker::noop()));
+        let (mut large, mut waiting) = (
+            &bytes[..],
+            std::task::Context::from_waker(std::task::Waker::noop()),
+        );
         let mut reading = std::pin::pin!(read(&mut large, MAX_ANSWER_BYTES, &memory));
         assert!(reading.as_mut().poll(&mut waiting).is_pending());
         drop(held);

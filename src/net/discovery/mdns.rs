@@ -14,8 +14,8 @@ use libp2p::{
     core::transport::ListenerId,
     mdns,
     swarm::{
-        ConnectionId, DialError, DialFailure, ExpiredListenAddr, FromSwarm, ListenAddresses, NetworkBehaviour,
-        NewListenAddr, ToSwarm, dial_opts::DialOpts, dummy,
+        ConnectionId, DialError, DialFailure, ExpiredListenAddr, FromSwarm, ListenAddresses,
+        NetworkBehaviour, NewListenAddr, ToSwarm, dial_opts::DialOpts, dummy,
     },
 };
 
@@ -89,7 +89,9 @@ impl Candidates {
 
     /// Removes an address that is no longer announced; false when it was not taken.
     fn expire(&mut self, peer: &PeerId, address: &Multiaddr) -> bool {
-        let Some(Candidate { addrs, .. }) = self.peers.get_mut(peer) else { return false };
+        let Some(Candidate { addrs, .. }) = self.peers.get_mut(peer) else {
+            return false;
+        };
         let before = addrs.len();
         addrs.retain(|other| other != address);
         let (removed, last) = (addrs.len() < before, addrs.is_empty());
@@ -113,7 +115,9 @@ impl Candidates {
 
     /// Records a failed dial. Returns the addresses of the peer when it is given up.
     fn failed(&mut self, peer: &PeerId) -> Vec<Multiaddr> {
-        let Some(candidate) = self.peers.get_mut(peer) else { return Vec::new() };
+        let Some(candidate) = self.peers.get_mut(peer) else {
+            return Vec::new();
+        };
         candidate.failures += 1;
         if candidate.failures >= MAX_FAILURES {
             return self.remove(peer);
@@ -167,7 +171,17 @@ impl Behaviour {
     /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not `reachable`.
     pub(in crate::net) fn new(local: PeerId, reachable: bool) -> Self {
         let (listening, announced, candidates, events) = Default::default();
-        Behaviour { local, reachable, inner: None, listening, announced, candidates, events, seconds: 0, resume: None }
+        Behaviour {
+            local,
+            reachable,
+            inner: None,
+            listening,
+            announced,
+            candidates,
+            events,
+            seconds: 0,
+            resume: None,
+        }
     }
 
     pub(in crate::net) fn enable(&mut self) {
@@ -185,13 +199,20 @@ impl Behaviour {
             self.start();
         }
         if self.seconds.is_multiple_of(RETAKE) {
-            let taken = self.announced.iter().filter(|(peer, address)| self.candidates.add(*peer, address));
-            self.events.extend(taken.map(|(peer, address)| Event::Found(*peer, address.clone())));
+            let taken = self
+                .announced
+                .iter()
+                .filter(|(peer, address)| self.candidates.add(*peer, address));
+            self.events
+                .extend(taken.map(|(peer, address)| Event::Found(*peer, address.clone())));
         }
         // At the first call the listeners may not have reported all their addresses yet.
-        let reachable = |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
+        let reachable =
+            |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
         if self.seconds == 2 && self.inner.is_some() && !self.listening.iter().any(reachable) {
-            tracing::info!("mDNS waits for a network: this node listens on no IPv4 address but loopback");
+            tracing::info!(
+                "mDNS waits for a network: this node listens on no IPv4 address but loopback"
+            );
         }
     }
 
@@ -201,30 +222,46 @@ impl Behaviour {
             Ok((mut inner, own)) => {
                 for addr in self.listening.iter() {
                     let listener_id = ListenerId::next();
-                    inner.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr { listener_id, addr }));
+                    inner.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr {
+                        listener_id,
+                        addr,
+                    }));
                 }
                 self.inner = Some((inner, own));
             }
-            Err(error) => tracing::warn!(%error, "mDNS is off: the network interfaces cannot be watched"),
+            Err(error) => {
+                tracing::warn!(%error, "mDNS is off: the network interfaces cannot be watched")
+            }
         }
     }
 
     /// Drops libp2p's behaviour. Its tasks end only when another peer answers, so their addresses are removed first.
     fn stop(&mut self) {
-        let Some((mut inner, _)) = self.inner.take() else { return };
+        let Some((mut inner, _)) = self.inner.take() else {
+            return;
+        };
         for addr in self.listening.iter() {
             let listener_id = ListenerId::next();
-            inner.on_swarm_event(FromSwarm::ExpiredListenAddr(ExpiredListenAddr { listener_id, addr }));
+            inner.on_swarm_event(FromSwarm::ExpiredListenAddr(ExpiredListenAddr {
+                listener_id,
+                addr,
+            }));
         }
     }
 
     fn pause(&mut self) {
-        tracing::warn!("mDNS pauses for {PAUSE} s: over {MAX_HELD} addresses are announced on this network");
+        tracing::warn!(
+            "mDNS pauses for {PAUSE} s: over {MAX_HELD} addresses are announced on this network"
+        );
         self.stop();
         self.resume = Some(self.seconds + PAUSE);
         self.announced.clear();
         for (peer, Candidate { addrs, .. }) in std::mem::take(&mut self.candidates).peers {
-            self.events.extend(addrs.into_iter().map(|address| Event::Expired(peer, address)));
+            self.events.extend(
+                addrs
+                    .into_iter()
+                    .map(|address| Event::Expired(peer, address)),
+            );
         }
     }
 
@@ -270,10 +307,17 @@ impl NetworkBehaviour for Behaviour {
         match &event {
             FromSwarm::ConnectionEstablished(event) => self.candidates.connected(&event.peer_id),
             // Connected already, or being dialled.
-            FromSwarm::DialFailure(DialFailure { error: DialError::DialPeerConditionFalse(_), .. }) => {}
-            FromSwarm::DialFailure(DialFailure { peer_id: Some(peer), .. }) => {
+            FromSwarm::DialFailure(DialFailure {
+                error: DialError::DialPeerConditionFalse(_),
+                ..
+            }) => {}
+            FromSwarm::DialFailure(DialFailure {
+                peer_id: Some(peer),
+                ..
+            }) => {
                 let given_up = self.candidates.failed(peer).into_iter();
-                self.events.extend(given_up.map(|address| Event::Expired(*peer, address)));
+                self.events
+                    .extend(given_up.map(|address| Event::Expired(*peer, address)));
             }
             _ => {}
         }
@@ -292,12 +336,20 @@ impl NetworkBehaviour for Behaviour {
                 return Poll::Ready(ToSwarm::GenerateEvent(event));
             }
             if let Some((peer, addrs)) = self.candidates.next_dial() {
-                return Poll::Ready(ToSwarm::Dial { opts: DialOpts::peer_id(peer).addresses(addrs).build() });
+                return Poll::Ready(ToSwarm::Dial {
+                    opts: DialOpts::peer_id(peer).addresses(addrs).build(),
+                });
             }
-            let Some((inner, own)) = &mut self.inner else { return Poll::Pending };
+            let Some((inner, own)) = &mut self.inner else {
+                return Poll::Pending;
+            };
             // Counted first: libp2p opens its sockets when it is polled, and they outlive it.
             while let Poll::Ready(Ok(_)) = own.poll_if_event(cx) {}
-            match own.iter().filter(|network| network.addr().is_ipv4()).count() {
+            match own
+                .iter()
+                .filter(|network| network.addr().is_ipv4())
+                .count()
+            {
                 0 => return Poll::Pending,
                 1..=MAX_OWN => {}
                 count => {
@@ -334,7 +386,11 @@ mod tests {
     #[test]
     fn only_private_and_link_local_addresses_are_taken() {
         let mut candidates = Candidates::default();
-        for taken in ["/ip4/192.168.1.9/tcp/4001", "/ip4/169.254.7.7/udp/4001/quic-v1", "/ip6/fd00::1/tcp/4001"] {
+        for taken in [
+            "/ip4/192.168.1.9/tcp/4001",
+            "/ip4/169.254.7.7/udp/4001/quic-v1",
+            "/ip6/fd00::1/tcp/4001",
+        ] {
             assert!(candidates.add(PeerId::random(), &at(taken)), "{taken}");
         }
         for refused in [
@@ -356,9 +412,16 @@ mod tests {
         let (mut candidates, peer) = (Candidates::default(), PeerId::random());
         candidates.start_second();
         // One peer in thousands of answers.
-        let taken = (1..5000).filter(|n| candidates.add(peer, &port(*n))).count();
+        let taken = (1..5000)
+            .filter(|n| candidates.add(peer, &port(*n)))
+            .count();
         assert_eq!(taken, MAX_ADDRESSES);
-        assert_eq!(candidates.next_dial().map(|(peer, addrs)| (peer, addrs.len())), Some((peer, MAX_ADDRESSES)));
+        assert_eq!(
+            candidates
+                .next_dial()
+                .map(|(peer, addrs)| (peer, addrs.len())),
+            Some((peer, MAX_ADDRESSES))
+        );
         assert!(candidates.next_dial().is_none());
         // Thousands of peers.
         for _ in 0..5000 {
@@ -379,14 +442,21 @@ mod tests {
         let (mut candidates, peer) = (Candidates::default(), PeerId::random());
         let (tcp, quic) = (port(1), at("/ip4/192.168.1.9/udp/1/quic-v1"));
         assert!(candidates.add(peer, &quic) && candidates.add(peer, &tcp));
-        for (failure, dialled) in [vec![tcp.clone()], vec![quic.clone(), tcp.clone()], vec![quic.clone(), tcp.clone()]]
-            .into_iter()
-            .enumerate()
+        for (failure, dialled) in [
+            vec![tcp.clone()],
+            vec![quic.clone(), tcp.clone()],
+            vec![quic.clone(), tcp.clone()],
+        ]
+        .into_iter()
+        .enumerate()
         {
             candidates.start_second();
             assert_eq!(candidates.next_dial(), Some((peer, dialled)));
             let given_up = candidates.failed(&peer);
-            assert_eq!(given_up.len(), if failure + 1 < MAX_FAILURES { 0 } else { 2 });
+            assert_eq!(
+                given_up.len(),
+                if failure + 1 < MAX_FAILURES { 0 } else { 2 }
+            );
             assert!(candidates.next_dial().is_none(), "not in the same second");
         }
         assert!(candidates.peers.is_empty());

@@ -22,9 +22,15 @@ const MAX_DIALS: usize = 4;
 /// How often the number of servers is checked.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Between two tries while no server is known.
-const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: INTERVAL };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: INTERVAL,
+};
 /// Between two tries to reach a peer that this node is to stay connected to.
-const PEERING_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(600) };
+const PEERING_RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(600),
+};
 /// A shorter connection counts as a failed try: a peer that bans this node, or is at its connection limit, refuses after the handshake.
 const STABLE: Duration = Duration::from_secs(10);
 /// Such peers that are searched in the DHT at a time.
@@ -67,8 +73,14 @@ impl Discovery {
     /// Starts without any peer.
     pub(super) fn start(peers: Peers, dht: Dht, tasks: &Tasks) -> Self {
         let searches = Arc::new(Semaphore::new(MAX_SEARCHES));
-        let discovery =
-            Discovery { lists: Arc::default(), changed: Arc::default(), peers, dht, searches, tasks: tasks.clone() };
+        let discovery = Discovery {
+            lists: Arc::default(),
+            changed: Arc::default(),
+            peers,
+            dht,
+            searches,
+            tasks: tasks.clone(),
+        };
         tasks.spawn("bootstrap", discovery.clone().bootstrap());
         discovery
     }
@@ -98,23 +110,42 @@ impl Discovery {
                 let start = random::u64() as usize % listed.len();
                 listed.rotate_left(start);
                 let peers = &self.peers;
-                let dialled = listed.into_iter().take(MAX_DIALS).map(|address| async move {
-                    peers.dialer.book.trust_bootstrap(&address);
-                    let error = peers.connect(address.clone()).await.err()?;
-                    tracing::debug!(%address, %error, "a bootstrap peer was not reached");
-                    Some(error)
-                });
+                let dialled = listed
+                    .into_iter()
+                    .take(MAX_DIALS)
+                    .map(|address| async move {
+                        peers.dialer.book.trust_bootstrap(&address);
+                        let error = peers.connect(address.clone()).await.err()?;
+                        tracing::debug!(%address, %error, "a bootstrap peer was not reached");
+                        Some(error)
+                    });
                 let errors: Option<Vec<_>> = join_all(dialled).await.into_iter().collect();
                 // All nodes of a group may have the same list.
-                let error = errors.into_iter().flatten().find(|error| !matches!(error, NetError::OwnAddress));
-                if let Some(error) = error.filter(|_| !has_warned && self.dht.primary_servers() == 0) {
+                let error = errors
+                    .into_iter()
+                    .flatten()
+                    .find(|error| !matches!(error, NetError::OwnAddress));
+                if let Some(error) =
+                    error.filter(|_| !has_warned && self.dht.primary_servers() == 0)
+                {
                     tracing::warn!(%error, "no bootstrap peer was reached; this node keeps trying");
                     has_warned = true;
                 }
             }
-            (tries, has_warned) = if self.dht.primary_servers() == 0 { (tries + 1, has_warned) } else { (0, false) };
-            let wait = if tries == 0 { INTERVAL } else { RETRY.wait(tries, random::fraction()) };
-            if tokio::time::timeout(wait, self.changed.notified()).await.is_ok() {
+            (tries, has_warned) = if self.dht.primary_servers() == 0 {
+                (tries + 1, has_warned)
+            } else {
+                (0, false)
+            };
+            let wait = if tries == 0 {
+                INTERVAL
+            } else {
+                RETRY.wait(tries, random::fraction())
+            };
+            if tokio::time::timeout(wait, self.changed.notified())
+                .await
+                .is_ok()
+            {
                 tries = 0;
             }
         }
@@ -122,7 +153,12 @@ impl Discovery {
 
     /// The peers that this node stays connected to, with their addresses.
     pub fn peering(&self) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let mut all: Vec<_> = self.lists().peering.iter().map(|(peer, (addrs, _))| (*peer, addrs.clone())).collect();
+        let mut all: Vec<_> = self
+            .lists()
+            .peering
+            .iter()
+            .map(|(peer, (addrs, _))| (*peer, addrs.clone()))
+            .collect();
         all.sort_unstable_by_key(|(peer, _)| *peer);
         all
     }
@@ -134,7 +170,10 @@ impl Discovery {
     /// [`NetError::BadAddress`] without a peer id, [`NetError::OwnAddress`], [`NetError::Busy`] for too many.
     pub fn add_peering(&self, address: &Multiaddr) -> Result<PeerId, NetError> {
         let (bare, peer) = address::split(address);
-        let missing = || NetError::BadAddress { address: address.to_string(), reason: "it names no /p2p/PEER".into() };
+        let missing = || NetError::BadAddress {
+            address: address.to_string(),
+            reason: "it names no /p2p/PEER".into(),
+        };
         let peer = peer.ok_or_else(missing)?;
         if peer == self.peers.local {
             return Err(NetError::OwnAddress);
@@ -143,7 +182,10 @@ impl Discovery {
         if lists.peering.len() >= MAX_PEERS && !lists.peering.contains_key(&peer) {
             return Err(NetError::Busy { what: "peering" });
         }
-        let (addrs, tasks) = lists.peering.entry(peer).or_insert_with(|| (Vec::new(), self.tasks.child()));
+        let (addrs, tasks) = lists
+            .peering
+            .entry(peer)
+            .or_insert_with(|| (Vec::new(), self.tasks.child()));
         if !addrs.contains(&bare) {
             addrs.push(bare);
             self.peers.protect(peer, TAG);
@@ -167,11 +209,15 @@ impl Discovery {
     async fn stay_connected(self, peer: PeerId) {
         let (mut events, mut tries) = (self.peers.subscribe(), 0);
         loop {
-            let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else { return };
+            let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else {
+                return;
+            };
             if !self.peers.is_connected(&peer) {
                 self.peers.add_address(peer, addrs);
                 // It may have moved. Most peers only restart, and many searches would delay those of others.
-                let search = (tries > 0 && tries % 2 == 0).then(|| self.searches.try_acquire().ok()).flatten();
+                let search = (tries > 0 && tries % 2 == 0)
+                    .then(|| self.searches.try_acquire().ok())
+                    .flatten();
                 let dialled = match search {
                     Some(_permit) => self.dht.connect(peer).await,
                     None => self.peers.connect_peer(peer, Vec::new()).await,

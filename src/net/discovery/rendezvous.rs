@@ -10,9 +10,15 @@ use crate::base::{PeerId, backoff::Backoff, cid::Hash, random, time::WallClock};
 /// How often a node announces itself; records expire after 48 hours.
 const ANNOUNCE: Duration = Duration::from_secs(12 * 3600);
 /// Pauses while no other node takes the record.
-const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(600) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(600),
+};
 /// Pauses between searches that find nothing.
-const PAUSE: Backoff = Backoff { base: Duration::from_millis(200), max: Duration::from_secs(5) };
+const PAUSE: Backoff = Backoff {
+    base: Duration::from_millis(200),
+    max: Duration::from_secs(5),
+};
 /// The most nodes that a search returns.
 const MAX_FOUND: usize = 20;
 /// How often a node looks for others with the same name: while it knows none, and later.
@@ -30,7 +36,8 @@ impl Dht {
     /// Announces this node under a key until the future is dropped, also after its address has changed.
     pub async fn stay_announced(&self, key: &[u8]) {
         let _disclosed = self.filter.disclose(key);
-        let (mut failures, mut moved, clock) = (0, self.peers.address_changes(), WallClock::default());
+        let (mut failures, mut moved, clock) =
+            (0, self.peers.address_changes(), WallClock::default());
         loop {
             let wait = match self.provide(key).await {
                 Ok(()) => {
@@ -58,7 +65,8 @@ impl Dht {
         let _disclosed = self.filter.disclose(key);
         let searching = async {
             for tries in 1.. {
-                let (mut providers, mut found) = (self.find_providers(key, MAX_FOUND).await, Vec::new());
+                let (mut providers, mut found) =
+                    (self.find_providers(key, MAX_FOUND).await, Vec::new());
                 while let Some(record) = providers.recv().await {
                     if record.peer != self.peers.local {
                         self.peers.hint_address(record.peer, record.addrs);
@@ -72,7 +80,9 @@ impl Dht {
             }
             Vec::new()
         };
-        tokio::time::timeout(limit, searching).await.unwrap_or_default()
+        tokio::time::timeout(limit, searching)
+            .await
+            .unwrap_or_default()
     }
 }
 
@@ -82,8 +92,14 @@ pub(in crate::net) async fn meet(dht: Dht, name: String) {
     let looking = async {
         loop {
             let found = dht.find_announced(&key, SEARCH).await;
-            let dials = found.into_iter().map(|peer| dht.peers.connect_peer(peer, Vec::new()));
-            let met = join_all(dials).await.into_iter().filter(Result::is_ok).count();
+            let dials = found
+                .into_iter()
+                .map(|peer| dht.peers.connect_peer(peer, Vec::new()));
+            let met = join_all(dials)
+                .await
+                .into_iter()
+                .filter(Result::is_ok)
+                .count();
             tokio::time::sleep(if met == 0 { LOOK.0 } else { LOOK.1 }).await;
         }
     };

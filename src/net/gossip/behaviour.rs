@@ -8,9 +8,9 @@ use std::{
 };
 
 use libp2p::gossipsub::{
-    Behaviour, CallbackSubscriptionFilter, ConfigBuilder, DataTransform, IdentityTransform, MaxCountSubscriptionFilter,
-    Message, MessageAuthenticity, MetricsConfig, PeerScoreParams, PeerScoreThresholds, RawMessage, TopicHash,
-    ValidationMode,
+    Behaviour, CallbackSubscriptionFilter, ConfigBuilder, DataTransform, IdentityTransform,
+    MaxCountSubscriptionFilter, Message, MessageAuthenticity, MetricsConfig, PeerScoreParams,
+    PeerScoreThresholds, RawMessage, TopicHash, ValidationMode,
 };
 use prometheus_client::registry::Registry;
 
@@ -31,7 +31,8 @@ const FRAME_OVERHEAD: usize = 12 << 10;
 const MAX_IDS: usize = 200;
 
 type TopicFilter = CallbackSubscriptionFilter<fn(&TopicHash) -> bool>;
-pub(in crate::net) type Gossipsub = Behaviour<MessageFilter, MaxCountSubscriptionFilter<TopicFilter>>;
+pub(in crate::net) type Gossipsub =
+    Behaviour<MessageFilter, MaxCountSubscriptionFilter<TopicFilter>>;
 
 /// Drops oversized messages and those of other topics. libp2p would cache them for five seconds, however many arrive.
 /// Clones share the topics.
@@ -43,7 +44,10 @@ pub(in crate::net) struct MessageFilter {
 
 impl MessageFilter {
     pub(in crate::net) fn new(max_bytes: usize) -> Self {
-        MessageFilter { topics: Arc::default(), max_bytes }
+        MessageFilter {
+            topics: Arc::default(),
+            max_bytes,
+        }
     }
 
     /// The topics that pass.
@@ -55,7 +59,9 @@ impl MessageFilter {
 impl DataTransform for MessageFilter {
     fn inbound_transform(&self, message: RawMessage) -> io::Result<Message> {
         if message.data.len() > self.max_bytes || !self.topics().contains(&message.topic) {
-            return Err(io::Error::other("it is too large, or this node is not subscribed to its topic"));
+            return Err(io::Error::other(
+                "it is too large, or this node is not subscribed to its topic",
+            ));
         }
         IdentityTransform.inbound_transform(message)
     }
@@ -66,7 +72,9 @@ impl DataTransform for MessageFilter {
 }
 
 fn setup(error: impl ToString) -> NetError {
-    NetError::Setup { reason: error.to_string() }
+    NetError::Setup {
+        reason: error.to_string(),
+    }
 }
 
 pub(in crate::net) fn build(
@@ -92,7 +100,8 @@ pub(in crate::net) fn build(
         .connection_handler_queue_len(1024)
         .build()
         .map_err(setup)?;
-    let filter: TopicFilter = CallbackSubscriptionFilter(|topic| topic.as_str().len() <= MAX_TOPIC_BYTES);
+    let filter: TopicFilter =
+        CallbackSubscriptionFilter(|topic| topic.as_str().len() <= MAX_TOPIC_BYTES);
     let topics = MaxCountSubscriptionFilter {
         filter,
         max_subscribed_topics: MAX_TOPICS,
@@ -100,13 +109,17 @@ pub(in crate::net) fn build(
     };
     let signed = MessageAuthenticity::Signed(keypair.clone());
     let gossip =
-        Gossipsub::new_with_subscription_filter_and_transform(signed, config, topics, messages).map_err(setup)?;
+        Gossipsub::new_with_subscription_filter_and_transform(signed, config, topics, messages)
+            .map_err(setup)?;
     let metrics = MetricsConfig {
         // Every score is zero, and OpenMetrics forbids the default's negative buckets beside a sum.
         score_buckets: vec![0.0],
         ..Default::default()
     };
-    Ok(FilteredGossipsub::new(gossip.with_metrics(registry.sub_registry_with_prefix("gossipsub"), metrics), peers))
+    Ok(FilteredGossipsub::new(
+        gossip.with_metrics(registry.sub_registry_with_prefix("gossipsub"), metrics),
+        peers,
+    ))
 }
 
 /// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never asks again; so scores are

@@ -22,13 +22,24 @@ use crate::base::{Multiaddr, PeerId};
 #[derive(Debug)]
 pub(in super::super) enum Command {
     /// Subscribes to a topic.
-    Subscribe { topic: String, queue: mpsc::Sender<Incoming>, reply: oneshot::Sender<Result<(), NetError>> },
+    Subscribe {
+        topic: String,
+        queue: mpsc::Sender<Incoming>,
+        reply: oneshot::Sender<Result<(), NetError>>,
+    },
     /// Unsubscribes from topics whose receiver was dropped.
     Cleanup,
     /// Publishes a message.
-    Publish { topic: String, data: Vec<u8>, reply: oneshot::Sender<Result<(), NetError>> },
+    Publish {
+        topic: String,
+        data: Vec<u8>,
+        reply: oneshot::Sender<Result<(), NetError>>,
+    },
     /// Lists the connected subscribers of a topic.
-    Subscribers { topic: String, reply: oneshot::Sender<Vec<PeerId>> },
+    Subscribers {
+        topic: String,
+        reply: oneshot::Sender<Vec<PeerId>>,
+    },
 }
 
 /// The subscriber's validation result of a message.
@@ -50,7 +61,11 @@ impl PendingValidation {
     pub(super) fn report(&mut self, acceptance: MessageAcceptance) {
         if let Some((id, via)) = self.message.take() {
             // The queue is far longer than those of the topics; a message without a result is ignored.
-            let _ = self.validations.try_send(ValidationResult { id, via, acceptance });
+            let _ = self.validations.try_send(ValidationResult {
+                id,
+                via,
+                acceptance,
+            });
         }
     }
 }
@@ -75,14 +90,23 @@ impl Driver {
         dropped: Counter,
         filter: MessageFilter,
     ) -> Self {
-        Driver { topics: HashMap::new(), validations, dropped, filter }
+        Driver {
+            topics: HashMap::new(),
+            validations,
+            dropped,
+            filter,
+        }
     }
 
     /// Executes a command of the handle.
     pub(in super::super) fn on_command(&mut self, swarm: &mut NetSwarm, command: Command) {
         let gossip = &mut swarm.behaviour_mut().gossip;
         match command {
-            Command::Subscribe { topic, queue, reply } => {
+            Command::Subscribe {
+                topic,
+                queue,
+                reply,
+            } => {
                 let _ = reply.send(self.subscribe(gossip, topic, queue));
             }
             Command::Cleanup => self.cleanup(swarm),
@@ -94,18 +118,25 @@ impl Driver {
                         Ok(())
                     }
                     Err(PublishError::Duplicate) => Ok(()),
-                    Err(PublishError::NoPeersSubscribedToTopic) => Err(NetError::NoPeers { what: topic }),
-                    Err(PublishError::MessageTooLarge) => {
-                        Err(NetError::TooLarge { bytes, limit: self.filter.max_bytes })
+                    Err(PublishError::NoPeersSubscribedToTopic) => {
+                        Err(NetError::NoPeers { what: topic })
                     }
+                    Err(PublishError::MessageTooLarge) => Err(NetError::TooLarge {
+                        bytes,
+                        limit: self.filter.max_bytes,
+                    }),
                     Err(PublishError::AllQueuesFull(_)) => Err(NetError::Busy { what: "gossip" }),
-                    Err(error) => Err(NetError::Setup { reason: error.to_string() }),
+                    Err(error) => Err(NetError::Setup {
+                        reason: error.to_string(),
+                    }),
                 };
                 let _ = reply.send(done);
             }
             Command::Subscribers { topic, reply } => {
                 let hash = IdentTopic::new(topic).hash();
-                let peers = gossip.all_peers().filter(|(_, topics)| topics.contains(&&hash));
+                let peers = gossip
+                    .all_peers()
+                    .filter(|(_, topics)| topics.contains(&&hash));
                 let _ = reply.send(peers.map(|(peer, _)| *peer).collect());
             }
         }
@@ -118,10 +149,16 @@ impl Driver {
         queue: mpsc::Sender<Incoming>,
     ) -> Result<(), NetError> {
         let name = IdentTopic::new(&topic);
-        if self.topics.get(&name.hash()).is_some_and(|(_, queue)| !queue.is_closed()) {
+        if self
+            .topics
+            .get(&name.hash())
+            .is_some_and(|(_, queue)| !queue.is_closed())
+        {
             return Err(NetError::Subscribed { topic });
         }
-        gossip.subscribe(&name).map_err(|error| NetError::Setup { reason: error.to_string() })?;
+        gossip.subscribe(&name).map_err(|error| NetError::Setup {
+            reason: error.to_string(),
+        })?;
         expire_requests(gossip);
         self.filter.topics().insert(name.hash());
         self.topics.insert(name.hash(), (topic, queue));
@@ -143,33 +180,78 @@ impl Driver {
 
     /// Sends the subscriptions to a connected peer again. gossipsub sends them only with the first connection, but a peer
     /// that has restarted or lost its connections knows none, also while this node has one of them open.
-    pub(in super::super) fn repeat_subscriptions(swarm: &mut NetSwarm, peer_id: PeerId, connection_id: ConnectionId) {
+    pub(in super::super) fn repeat_subscriptions(
+        swarm: &mut NetSwarm,
+        peer_id: PeerId,
+        connection_id: ConnectionId,
+    ) {
         // The library has no call for it. Of this event it takes only the peer, and an IP address if there is one.
-        let endpoint = &ConnectedPoint::Listener { local_addr: Multiaddr::empty(), send_back_addr: Multiaddr::empty() };
-        let first =
-            ConnectionEstablished { peer_id, connection_id, endpoint, failed_addresses: &[], other_established: 0 };
-        swarm.behaviour_mut().gossip.on_swarm_event(FromSwarm::ConnectionEstablished(first));
+        let endpoint = &ConnectedPoint::Listener {
+            local_addr: Multiaddr::empty(),
+            send_back_addr: Multiaddr::empty(),
+        };
+        let first = ConnectionEstablished {
+            peer_id,
+            connection_id,
+            endpoint,
+            failed_addresses: &[],
+            other_established: 0,
+        };
+        swarm
+            .behaviour_mut()
+            .gossip
+            .on_swarm_event(FromSwarm::ConnectionEstablished(first));
     }
 
     /// Reports a validation result to gossipsub.
     pub(in super::super) fn on_validation(&self, swarm: &mut NetSwarm, result: ValidationResult) {
-        let ValidationResult { id, via, acceptance } = result;
+        let ValidationResult {
+            id,
+            via,
+            acceptance,
+        } = result;
         // The returned false means that the message has left the cache: the result came too late.
-        swarm.behaviour_mut().gossip.report_message_validation_result(&id, &via, acceptance);
+        swarm
+            .behaviour_mut()
+            .gossip
+            .report_message_validation_result(&id, &via, acceptance);
     }
 
     /// Queues a message for the subscriber of its topic.
     pub(in super::super) fn on_event(&mut self, swarm: &mut NetSwarm, event: gossipsub::Event) {
-        let gossipsub::Event::Message { propagation_source: via, message_id, message } = event else { return };
-        swarm.behaviour().gossip.requests.note(message.topic.as_str(), &message_id);
-        let ignore = |driver: &Self, swarm: &mut NetSwarm, id| {
-            driver.on_validation(swarm, ValidationResult { id, via, acceptance: MessageAcceptance::Ignore });
+        let gossipsub::Event::Message {
+            propagation_source: via,
+            message_id,
+            message,
+        } = event
+        else {
+            return;
         };
-        let (Some((topic, queue)), Some(author)) = (self.topics.get(&message.topic), message.source) else {
+        swarm
+            .behaviour()
+            .gossip
+            .requests
+            .note(message.topic.as_str(), &message_id);
+        let ignore = |driver: &Self, swarm: &mut NetSwarm, id| {
+            driver.on_validation(
+                swarm,
+                ValidationResult {
+                    id,
+                    via,
+                    acceptance: MessageAcceptance::Ignore,
+                },
+            );
+        };
+        let (Some((topic, queue)), Some(author)) =
+            (self.topics.get(&message.topic), message.source)
+        else {
             return ignore(self, swarm, message_id);
         };
         let (topic, queue) = (topic.clone(), queue.clone());
-        let validation = |id| PendingValidation { message: Some((id, via)), validations: self.validations.clone() };
+        let validation = |id| PendingValidation {
+            message: Some((id, via)),
+            validations: self.validations.clone(),
+        };
         match queue.try_reserve() {
             Ok(slot) => slot.send(Incoming {
                 topic,

@@ -15,8 +15,8 @@ use libp2p::{
     core::UpgradeInfo,
     gossipsub::{Event, TopicHash},
     swarm::{
-        ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour, SubstreamProtocol,
-        THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour,
+        SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
         handler::{ConnectionEvent, FullyNegotiatedInbound},
     },
 };
@@ -36,7 +36,9 @@ type Upgrade = <THandler<Gossipsub> as ConnectionHandler>::OutboundProtocol;
 /// The next frame of at most `limit` bytes, with its length.
 async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
     loop {
-        let bytes = unsigned_varint::aio::read_u64(&mut *stream).await.map_err(io::Error::other)?;
+        let bytes = unsigned_varint::aio::read_u64(&mut *stream)
+            .await
+            .map_err(io::Error::other)?;
         let mut body = (&mut *stream).take(bytes);
         if bytes <= limit as u64 {
             let mut frame = unsigned_varint::encode::u64(bytes, &mut Default::default()).to_vec();
@@ -63,7 +65,9 @@ pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<Handler
         let (mut decoder, kind) = kept.take().or_else(new)?;
         *decoder = Cursor::new(frame);
         let decoded = decoder.next().now_or_never()??;
-        let event = decoded.inspect_err(|error| tracing::debug!(%error, "skipping a gossip frame")).ok()?;
+        let event = decoded
+            .inspect_err(|error| tracing::debug!(%error, "skipping a gossip frame"))
+            .ok()?;
         *decoder = Cursor::default();
         // After an error it would still hold the frame.
         kept = Some((decoder, kind));
@@ -72,13 +76,22 @@ pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<Handler
 }
 
 /// The decoded frames of a stream.
-fn events(stream: Stream, upgrade: Upgrade, peer: PeerId, requests: RequestFilter) -> BoxStream<'static, HandlerEvent> {
+fn events(
+    stream: Stream,
+    upgrade: Upgrade,
+    peer: PeerId,
+    requests: RequestFilter,
+) -> BoxStream<'static, HandlerEvent> {
     let limit = upgrade.max_transmit_size_for_topic(&TopicHash::from_raw(""));
     let mut decode = decoder(upgrade);
     let frames = futures::stream::unfold(stream, move |mut stream| async move {
         Some((next_frame(&mut stream, limit).await.ok()?, stream))
     });
-    frames.filter_map(move |frame| std::future::ready(requests.apply(&peer, frame).and_then(&mut decode))).boxed()
+    frames
+        .filter_map(move |frame| {
+            std::future::ready(requests.apply(&peer, frame).and_then(&mut decode))
+        })
+        .boxed()
 }
 
 /// libp2p's handler, without its inbound stream.
@@ -93,11 +106,21 @@ pub(in crate::net) struct Handler {
 
 impl Handler {
     fn new(inner: THandler<Gossipsub>, peer: PeerId, requests: RequestFilter) -> Self {
-        Handler { inner, peer, requests, inbound: None, has_reported_kind: false }
+        Handler {
+            inner,
+            peer,
+            requests,
+            inbound: None,
+            has_reported_kind: false,
+        }
     }
 
     fn poll_inbound(&mut self, cx: &mut Context<'_>) -> Poll<HandlerEvent> {
-        match self.inbound.as_mut().map(|inbound| inbound.poll_next_unpin(cx)) {
+        match self
+            .inbound
+            .as_mut()
+            .map(|inbound| inbound.poll_next_unpin(cx))
+        {
             Some(Poll::Ready(Some(event))) => return Poll::Ready(event),
             Some(Poll::Ready(None)) => self.inbound = None,
             _ => {}
@@ -122,14 +145,23 @@ impl ConnectionHandler for Handler {
         self.inner.connection_keep_alive()
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Upgrade, (), HandlerEvent>> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ConnectionHandlerEvent<Upgrade, (), HandlerEvent>> {
         loop {
             let event = match self.inner.poll(cx) {
-                Poll::Pending => self.poll_inbound(cx).map(ConnectionHandlerEvent::NotifyBehaviour),
+                Poll::Pending => self
+                    .poll_inbound(cx)
+                    .map(ConnectionHandlerEvent::NotifyBehaviour),
                 event => event,
             };
-            let is_kind =
-                matches!(event, Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(HandlerEvent::PeerKind(_))));
+            let is_kind = matches!(
+                event,
+                Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(
+                    HandlerEvent::PeerKind(_)
+                ))
+            );
             if !(is_kind && std::mem::replace(&mut self.has_reported_kind, true)) {
                 return event;
             }
@@ -148,8 +180,14 @@ impl ConnectionHandler for Handler {
             }) => {
                 let first = futures::stream::iter([HandlerEvent::PeerKind(kind)]);
                 let upgrade = self.listen_protocol().into_upgrade().0.left();
-                let rest =
-                    upgrade.map(|upgrade| events(framed.into_inner(), upgrade, self.peer, self.requests.clone()));
+                let rest = upgrade.map(|upgrade| {
+                    events(
+                        framed.into_inner(),
+                        upgrade,
+                        self.peer,
+                        self.requests.clone(),
+                    )
+                });
                 self.inbound = rest.map(|rest| first.chain(rest).boxed());
             }
             event => self.inner.on_connection_event(event),
@@ -166,7 +204,11 @@ pub(in crate::net) struct FilteredGossipsub {
 
 impl FilteredGossipsub {
     pub(super) fn new(inner: Gossipsub, peers: PeerFilter) -> Self {
-        FilteredGossipsub { inner, withheld: Withheld::new(peers.admitted()), requests: RequestFilter::new(peers) }
+        FilteredGossipsub {
+            inner,
+            withheld: Withheld::new(peers.admitted()),
+            requests: RequestFilter::new(peers),
+        }
     }
 
     pub(in crate::net) fn set_admitted(&mut self, admitted: Admitted) {
@@ -192,11 +234,10 @@ impl NetworkBehaviour for FilteredGossipsub {
     type ConnectionHandler = Handler;
     type ToSwarm = Event;
 
-    crate::net::swarm::forward::forward_connections!(|this, peer| this.inner, |inner| Handler::new(
-        inner,
-        peer,
-        this.requests.clone()
-    ));
+    crate::net::swarm::forward::forward_connections!(
+        |this, peer| this.inner,
+        |inner| Handler::new(inner, peer, this.requests.clone())
+    );
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         if let FromSwarm::ConnectionClosed(closed) = &event
@@ -207,7 +248,12 @@ impl NetworkBehaviour for FilteredGossipsub {
         self.inner.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, mut event: HandlerEvent) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        mut event: HandlerEvent,
+    ) {
         self.withheld.take_from(peer, &mut event);
         self.inner.on_connection_handler_event(peer, id, event);
     }

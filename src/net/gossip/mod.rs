@@ -68,17 +68,29 @@ impl Gossip {
     ///
     /// # Errors
     /// [`NetError::Subscribed`] when the topic has a subscriber already, [`NetError::Stopped`].
-    pub async fn subscribe(&self, topic: &str, bound: usize) -> Result<mpsc::Receiver<Incoming>, NetError> {
+    pub async fn subscribe(
+        &self,
+        topic: &str,
+        bound: usize,
+    ) -> Result<mpsc::Receiver<Incoming>, NetError> {
         let (queue, receiver) = mpsc::channel(bound.max(1));
         let topic = topic.to_owned();
-        self.request(|reply| Command::Subscribe { topic, queue, reply }).await??;
+        self.request(|reply| Command::Subscribe {
+            topic,
+            queue,
+            reply,
+        })
+        .await??;
         Ok(receiver)
     }
 
     /// Ends a subscription at once. Peers hear of a receiver that is merely dropped up to a minute later.
     pub(crate) async fn unsubscribe(&self, receiver: mpsc::Receiver<Incoming>) {
         drop(receiver);
-        let _ = self.commands.send(service::Command::Gossip(Command::Cleanup)).await;
+        let _ = self
+            .commands
+            .send(service::Command::Gossip(Command::Cleanup))
+            .await;
     }
 
     /// Signs and publishes a message; the node need not be subscribed itself.
@@ -87,16 +99,22 @@ impl Gossip {
     /// [`NetError::NoPeers`] when no connected peer is subscribed, [`NetError::TooLarge`], [`NetError::Busy`].
     pub async fn publish(&self, topic: &str, data: Vec<u8>) -> Result<(), NetError> {
         if data.len() > self.limit {
-            return Err(NetError::TooLarge { bytes: data.len(), limit: self.limit });
+            return Err(NetError::TooLarge {
+                bytes: data.len(),
+                limit: self.limit,
+            });
         }
         let topic = topic.to_owned();
-        self.request(|reply| Command::Publish { topic, data, reply }).await?
+        self.request(|reply| Command::Publish { topic, data, reply })
+            .await?
     }
 
     /// The connected peers that are subscribed to the topic.
     pub async fn subscribers(&self, topic: &str) -> Vec<PeerId> {
         let topic = topic.to_owned();
-        self.request(|reply| Command::Subscribers { topic, reply }).await.unwrap_or_default()
+        self.request(|reply| Command::Subscribers { topic, reply })
+            .await
+            .unwrap_or_default()
     }
 
     /// How many messages were ignored because a queue was full.
@@ -104,9 +122,15 @@ impl Gossip {
         self.dropped.get()
     }
 
-    async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NetError> {
+    async fn request<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> Command,
+    ) -> Result<T, NetError> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(service::Command::Gossip(command(reply))).await.map_err(|_| NetError::Stopped)?;
+        self.commands
+            .send(service::Command::Gossip(command(reply)))
+            .await
+            .map_err(|_| NetError::Stopped)?;
         answer.await.map_err(|_| NetError::Stopped)
     }
 }

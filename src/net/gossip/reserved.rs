@@ -84,13 +84,19 @@ pub(super) struct RequestFilter {
 
 impl RequestFilter {
     pub fn new(peers: PeerFilter) -> Self {
-        RequestFilter { peers, public_ids: Arc::new(Mutex::new(LruCache::sparse(MAX_PUBLIC_IDS))) }
+        RequestFilter {
+            peers,
+            public_ids: Arc::new(Mutex::new(LruCache::sparse(MAX_PUBLIC_IDS))),
+        }
     }
 
     /// Records a message that was published or received.
     pub fn note(&self, topic: &str, id: &MessageId) {
         if !is_reserved(topic) {
-            self.public_ids.lock().unwrap_or_else(PoisonError::into_inner).put(id.0.clone(), ());
+            self.public_ids
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .put(id.0.clone(), ());
         }
     }
 
@@ -102,7 +108,10 @@ impl RequestFilter {
 
         let mut frame = Frame::decode_length_delimited(&frame[..]).ok()?;
         if let Some(control) = &mut frame.control {
-            let public_ids = self.public_ids.lock().unwrap_or_else(PoisonError::into_inner);
+            let public_ids = self
+                .public_ids
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             for request in &mut control.iwant {
                 request.ids.retain(|id| public_ids.contains(id));
             }
@@ -119,22 +128,32 @@ pub(super) struct Withheld {
 
 impl Withheld {
     pub fn new(admitted: Admitted) -> Self {
-        Withheld { admitted, topics: HashMap::new() }
+        Withheld {
+            admitted,
+            topics: HashMap::new(),
+        }
     }
 
     /// Takes an outsider's subscriptions to reserved topics out of what it has sent.
     pub fn take_from(&mut self, peer: PeerId, event: &mut HandlerEvent) {
-        let HandlerEvent::Message { rpc, .. } = event else { return };
+        let HandlerEvent::Message { rpc, .. } = event else {
+            return;
+        };
         if rpc.subscriptions.is_empty() || self.admitted.to_topics(&peer) {
             return;
         }
 
         // libp2p does not export the type of an action, so each is compared with a sample.
         let subscribe = match subscription("sample", true) {
-            Some(HandlerEvent::Message { mut rpc, .. }) => rpc.subscriptions.pop().map(|sample| sample.action),
+            Some(HandlerEvent::Message { mut rpc, .. }) => {
+                rpc.subscriptions.pop().map(|sample| sample.action)
+            }
             _ => None,
         };
-        for change in rpc.subscriptions.extract_if(.., |change| is_reserved(change.topic_hash.as_str())) {
+        for change in rpc
+            .subscriptions
+            .extract_if(.., |change| is_reserved(change.topic_hash.as_str()))
+        {
             if Some(change.action) == subscribe {
                 self.insert(peer, change.topic_hash);
             } else if let Some(topics) = self.topics.get_mut(&peer) {
@@ -157,8 +176,13 @@ impl Withheld {
     /// Unsubscribes the peers that are no longer admitted, and subscribes those that are now.
     pub fn update(&mut self, gossip: &mut Gossipsub, admitted: Admitted) {
         let mut revoked = Vec::new();
-        for (peer, topics) in gossip.all_peers().filter(|(peer, _)| !admitted.to_topics(peer)) {
-            let reserved = topics.into_iter().filter(|topic| is_reserved(topic.as_str()));
+        for (peer, topics) in gossip
+            .all_peers()
+            .filter(|(peer, _)| !admitted.to_topics(peer))
+        {
+            let reserved = topics
+                .into_iter()
+                .filter(|topic| is_reserved(topic.as_str()));
             revoked.extend(reserved.map(|topic| (*peer, topic.clone())));
         }
         for (peer, topic) in revoked {
@@ -167,7 +191,9 @@ impl Withheld {
         }
 
         for (peer, topics) in self.topics.extract_if(|peer, _| admitted.to_topics(peer)) {
-            topics.iter().for_each(|topic| report(gossip, peer, topic, true));
+            topics
+                .iter()
+                .for_each(|topic| report(gossip, peer, topic, true));
         }
         self.admitted = admitted;
     }
@@ -175,8 +201,14 @@ impl Withheld {
 
 /// The event of a peer that subscribes to a topic, or unsubscribes.
 fn subscription(topic: &str, subscribe: bool) -> Option<HandlerEvent> {
-    let change = Subscription { subscribe: Some(subscribe), topic: Some(topic.into()) };
-    let frame = Frame { subscriptions: vec![change], ..Frame::default() };
+    let change = Subscription {
+        subscribe: Some(subscribe),
+        topic: Some(topic.into()),
+    };
+    let frame = Frame {
+        subscriptions: vec![change],
+        ..Frame::default()
+    };
     frames::decoder(Default::default())(frame.encode_length_delimited_to_vec())
 }
 
@@ -203,12 +235,25 @@ mod tests {
         filter.note("ipfs-kit/cluster/tasks", &MessageId::new(b"secret"));
 
         let asking_for = |ids: &[&str]| {
-            let iwant = vec![IWant { ids: ids.iter().map(|id| id.as_bytes().to_vec()).collect() }];
-            let control = Some(Control { iwant, graft: vec![b"kept".to_vec()], ..Control::default() });
-            Frame { control, ..Frame::default() }.encode_length_delimited_to_vec()
+            let iwant = vec![IWant {
+                ids: ids.iter().map(|id| id.as_bytes().to_vec()).collect(),
+            }];
+            let control = Some(Control {
+                iwant,
+                graft: vec![b"kept".to_vec()],
+                ..Control::default()
+            });
+            Frame {
+                control,
+                ..Frame::default()
+            }
+            .encode_length_delimited_to_vec()
         };
         let both = asking_for(&["secret", "public"]);
-        assert_eq!(filter.apply(&PeerId::random(), both.clone()), Some(asking_for(&["public"])));
+        assert_eq!(
+            filter.apply(&PeerId::random(), both.clone()),
+            Some(asking_for(&["public"]))
+        );
         assert_eq!(filter.apply(&member, both.clone()), Some(both));
     }
 }

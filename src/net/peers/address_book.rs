@@ -46,7 +46,9 @@ impl AddressSource {
     /// How many addresses of a peer may have this source, so that no source evicts those of another.
     fn limit(self, per_peer: usize) -> usize {
         match self {
-            AddressSource::ThirdParty | AddressSource::Mdns | AddressSource::Proven => per_peer.div_ceil(2),
+            AddressSource::ThirdParty | AddressSource::Mdns | AddressSource::Proven => {
+                per_peer.div_ceil(2)
+            }
             AddressSource::Identify | AddressSource::Cluster | AddressSource::Operator => per_peer,
         }
     }
@@ -85,7 +87,11 @@ struct Inner {
 impl Inner {
     /// Changes the addresses of a peer and moves it to the group of its best source.
     fn change(&mut self, peer: PeerId, change: impl FnOnce(&mut Vec<Entry>)) {
-        let mut entries = self.groups.iter_mut().find_map(|group| group.pop(&peer)).unwrap_or_default();
+        let mut entries = self
+            .groups
+            .iter_mut()
+            .find_map(|group| group.pop(&peer))
+            .unwrap_or_default();
         change(&mut entries);
         let group = match entries.iter().map(|entry| entry.source).max() {
             None => return,
@@ -113,7 +119,12 @@ pub(in super::super) struct AddressBook {
 const MAX_DIALLED: NonZeroUsize = NonZeroUsize::new(4096).expect("it is not zero");
 
 impl AddressBook {
-    pub(in super::super) fn new(local: PeerId, peers: usize, per_peer: usize, profile: Profile) -> Self {
+    pub(in super::super) fn new(
+        local: PeerId,
+        peers: usize,
+        per_peer: usize,
+        profile: Profile,
+    ) -> Self {
         let peers = NonZeroUsize::new(peers).unwrap_or(NonZeroUsize::MIN);
         let groups = std::array::from_fn(|_| LruCache::new(peers));
         let inner = Inner {
@@ -122,8 +133,19 @@ impl AddressBook {
             own: Vec::new(),
             for_browsers: LruCache::new(MAX_BROWSER_PEERS),
         };
-        let (per_peer, policy, dialled) = (per_peer.max(1), profile.into(), Mutex::new(LruCache::new(MAX_DIALLED)));
-        AddressBook { inner: Mutex::new(inner), local, per_peer, policy, filters: Filters::default(), dialled }
+        let (per_peer, policy, dialled) = (
+            per_peer.max(1),
+            profile.into(),
+            Mutex::new(LruCache::new(MAX_DIALLED)),
+        );
+        AddressBook {
+            inner: Mutex::new(inner),
+            local,
+            per_peer,
+            policy,
+            filters: Filters::default(),
+            dialled,
+        }
     }
 
     pub(in super::super) fn with_filters(self, filters: Filters) -> Self {
@@ -154,18 +176,28 @@ impl AddressBook {
     /// Records a dial.
     pub(in super::super) fn dialled(&self, address: &Multiaddr) {
         if let Some(ip) = address::ip(address) {
-            self.dialled.lock().unwrap_or_else(PoisonError::into_inner).put(ip, ());
+            self.dialled
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .put(ip, ());
         }
     }
 
     /// Whether this node has dialled the IP address lately.
     pub(in super::super) fn has_dialled(&self, ip: &IpAddr) -> bool {
-        self.dialled.lock().unwrap_or_else(PoisonError::into_inner).contains(ip)
+        self.dialled
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(ip)
     }
 
     /// Whether this node has dialled an IP address of the range lately.
     pub(super) fn has_dialled_in(&self, range: &AddressFilter) -> bool {
-        self.dialled.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|(ip, ())| range.matches(*ip))
+        self.dialled
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .any(|(ip, ())| range.matches(*ip))
     }
 
     /// Whether this node may dial the address.
@@ -180,29 +212,40 @@ impl AddressBook {
 
     /// Whether the peer has a proven or trusted address.
     pub(in super::super) fn is_proven(&self, peer: &PeerId) -> bool {
-        self.inner().groups[1..].iter().any(|group| group.contains(peer))
+        self.inner().groups[1..]
+            .iter()
+            .any(|group| group.contains(peer))
     }
 
     /// Allows dialling an address whose peer id is unknown.
     pub(in super::super) fn trust(&self, address: &Multiaddr) {
-        self.inner().trusted.get_or_insert(address::split(address).0, || Trust::Given);
+        self.inner()
+            .trusted
+            .get_or_insert(address::split(address).0, || Trust::Given);
     }
 
     /// Allows dialling an address of an introduced peer.
     pub(super) fn trust_introduced(&self, address: &Multiaddr) {
-        self.inner().trusted.put(address::split(address).0, Trust::Introduced);
+        self.inner()
+            .trusted
+            .put(address::split(address).0, Trust::Introduced);
     }
 
     /// Allows dialling the address of a bootstrap peer until this node stops.
     pub(in super::super) fn trust_bootstrap(&self, address: &Multiaddr) {
         if !self.is_introduced(address) {
-            self.inner().trusted.put(address::split(address).0, Trust::Bootstrap);
+            self.inner()
+                .trusted
+                .put(address::split(address).0, Trust::Bootstrap);
         }
     }
 
     /// Whether the address is to be trusted after a restart too.
     pub(super) fn stays_trusted(&self, address: &Multiaddr) -> bool {
-        self.inner().trusted.peek(&address::split(address).0).is_some_and(|trust| *trust != Trust::Bootstrap)
+        self.inner()
+            .trusted
+            .peek(&address::split(address).0)
+            .is_some_and(|trust| *trust != Trust::Bootstrap)
     }
 
     /// Whether an introduction gave the address.
@@ -217,7 +260,8 @@ impl AddressBook {
         }
         for address in addrs.iter().take(self.per_peer * 2) {
             let (address, named) = address::split(address);
-            let unusable = named.is_some_and(|named| named != peer) || !address::is_supported(&address);
+            let unusable =
+                named.is_some_and(|named| named != peer) || !address::is_supported(&address);
             if unusable || address.len() > address::MAX_BYTES {
                 continue;
             }
@@ -235,12 +279,24 @@ impl AddressBook {
                         }
                     }
                     // The latest proven address comes first; the limit removes the oldest.
-                    None if source == AddressSource::Proven => {
-                        entries.insert(0, Entry { address, source, failures: 0 })
-                    }
-                    None => entries.push(Entry { address, source, failures: 0 }),
+                    None if source == AddressSource::Proven => entries.insert(
+                        0,
+                        Entry {
+                            address,
+                            source,
+                            failures: 0,
+                        },
+                    ),
+                    None => entries.push(Entry {
+                        address,
+                        source,
+                        failures: 0,
+                    }),
                 }
-                let alike = entries.iter().enumerate().filter(|(_, entry)| entry.source == source);
+                let alike = entries
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, entry)| entry.source == source);
                 if alike.clone().count() > source.limit(self.per_peer)
                     && let Some((at, _)) = alike.max_by_key(|(_, entry)| entry.failures)
                 {
@@ -253,11 +309,14 @@ impl AddressBook {
     /// Stores the listen addresses of an identify message; they replace those named by other peers.
     pub(in super::super) fn identified(&self, peer: PeerId, addrs: &[Multiaddr]) {
         self.inner().change(peer, |entries| {
-            entries.retain(|entry| entry.source >= AddressSource::Proven || addrs.contains(&entry.address));
+            entries.retain(|entry| {
+                entry.source >= AddressSource::Proven || addrs.contains(&entry.address)
+            });
         });
         self.learn(peer, addrs, AddressSource::Identify);
-        let is_kept =
-            |at: &&Multiaddr| address::is_for_browsers(at) && at.len() <= address::MAX_BYTES && self.may_dial(at);
+        let is_kept = |at: &&Multiaddr| {
+            address::is_for_browsers(at) && at.len() <= address::MAX_BYTES && self.may_dial(at)
+        };
         let mut kept: Vec<_> = addrs.iter().filter(is_kept).cloned().collect();
         kept.sort_by_key(|at| (!address::is_public(at), address::is_relayed(at)));
         kept.truncate(MAX_BROWSER_ADDRESSES);
@@ -270,7 +329,11 @@ impl AddressBook {
 
     /// The WebTransport and WebRTC addresses in a peer's last identify message.
     pub(in super::super) fn browser_addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        self.inner().for_browsers.get(peer).cloned().unwrap_or_default()
+        self.inner()
+            .for_browsers
+            .get(peer)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Records a successful connection to the address.
@@ -300,7 +363,9 @@ impl AddressBook {
     /// Removes an address at which another peer answers.
     pub(in super::super) fn forget(&self, peer: PeerId, address: &Multiaddr) {
         let (address, _) = address::split(address);
-        self.inner().change(peer, |entries| entries.retain(|entry| entry.address != address));
+        self.inner().change(peer, |entries| {
+            entries.retain(|entry| entry.address != address)
+        });
     }
 
     /// Removes an address that mDNS no longer announces, unless the operator or the cluster gave it.
@@ -314,18 +379,28 @@ impl AddressBook {
     /// few include both.
     pub(in super::super) fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let mut inner = self.inner();
-        let mut entries = inner.groups.iter_mut().find_map(|group| group.get(peer)).cloned().unwrap_or_default();
+        let mut entries = inner
+            .groups
+            .iter_mut()
+            .find_map(|group| group.get(peer))
+            .cloned()
+            .unwrap_or_default();
         drop(inner);
         entries.sort_by_key(|entry| entry.failures);
-        let (verified, mut claimed): (Vec<_>, Vec<_>) =
-            entries.into_iter().partition(|entry| entry.source >= AddressSource::Proven);
+        let (verified, mut claimed): (Vec<_>, Vec<_>) = entries
+            .into_iter()
+            .partition(|entry| entry.source >= AddressSource::Proven);
         claimed.sort_by_key(|entry| (entry.failures, entry.source == AddressSource::ThirdParty));
         let (mut verified, mut claimed) = (verified.into_iter(), claimed.into_iter());
         let interleaved = std::iter::from_fn(|| match (verified.next(), claimed.next()) {
             (None, None) => None,
             both => Some([both.0, both.1]),
         });
-        interleaved.flatten().flatten().map(|entry| entry.address).collect()
+        interleaved
+            .flatten()
+            .flatten()
+            .map(|entry| entry.address)
+            .collect()
     }
 }
 
@@ -339,9 +414,16 @@ mod tests {
 
     #[test]
     fn public_addresses_named_by_other_peers_are_not_dialled() {
-        let (book, peer) = (AddressBook::new(PeerId::random(), 10, 4, Profile::Local), PeerId::random());
+        let (book, peer) = (
+            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
+            PeerId::random(),
+        );
         let (public, private) = (at("/ip4/8.8.8.8/tcp/1"), at("/ip4/10.0.0.1/tcp/1"));
-        book.learn(peer, &[public.clone(), private.clone()], AddressSource::ThirdParty);
+        book.learn(
+            peer,
+            &[public.clone(), private.clone()],
+            AddressSource::ThirdParty,
+        );
         assert_eq!(book.addresses_of(&peer), vec![private.clone()]);
         assert!(!book.may_dial(&public));
         book.learn(peer, std::slice::from_ref(&public), AddressSource::Operator);
@@ -351,13 +433,21 @@ mod tests {
 
     #[test]
     fn identify_replaces_third_party_addresses_and_failures_rank_last() {
-        let (book, peer) = (AddressBook::new(PeerId::random(), 10, 4, Profile::Local), PeerId::random());
-        let ports: Vec<_> = (1..=3).map(|port| at(&format!("/ip4/127.0.0.1/tcp/{port}"))).collect();
+        let (book, peer) = (
+            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
+            PeerId::random(),
+        );
+        let ports: Vec<_> = (1..=3)
+            .map(|port| at(&format!("/ip4/127.0.0.1/tcp/{port}")))
+            .collect();
         book.learn(peer, &ports[..1], AddressSource::ThirdParty);
         book.identified(peer, &ports[1..]);
         assert_eq!(book.addresses_of(&peer), ports[1..]);
         book.failed(peer, &ports[1]);
-        assert_eq!(book.addresses_of(&peer), vec![ports[2].clone(), ports[1].clone()]);
+        assert_eq!(
+            book.addresses_of(&peer),
+            vec![ports[2].clone(), ports[1].clone()]
+        );
         book.succeeded(peer, &ports[1]);
         assert_eq!(book.addresses_of(&peer), ports[1..]);
         for _ in 0..FORGET_AFTER {
@@ -368,23 +458,34 @@ mod tests {
 
     #[test]
     fn two_peers_may_use_the_same_relay() {
-        let (book, peer, relay) =
-            (AddressBook::new(PeerId::random(), 10, 4, Profile::Public), PeerId::random(), PeerId::random());
+        let (book, peer, relay) = (
+            AddressBook::new(PeerId::random(), 10, 4, Profile::Public),
+            PeerId::random(),
+            PeerId::random(),
+        );
         let circuit = at(&format!("/ip4/8.8.8.8/tcp/1/p2p/{relay}/p2p-circuit"));
         book.set_own(vec![circuit.clone(), at("/ip4/10.0.0.1/tcp/1")]);
-        assert!(!book.is_own(&circuit.clone().with_p2p(peer).unwrap()) && book.is_own(&at("/ip4/10.0.0.1/tcp/1")));
+        assert!(
+            !book.is_own(&circuit.clone().with_p2p(peer).unwrap())
+                && book.is_own(&at("/ip4/10.0.0.1/tcp/1"))
+        );
         book.identified(peer, std::slice::from_ref(&circuit));
         assert_eq!(book.addresses_of(&peer), [circuit]);
     }
 
     #[test]
     fn expired_addresses_are_removed_unless_trusted() {
-        let (book, peer) = (AddressBook::new(PeerId::random(), 10, 4, Profile::Local), PeerId::random());
+        let (book, peer) = (
+            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
+            PeerId::random(),
+        );
         let (found, given) = (at("/ip4/10.0.0.1/tcp/1"), at("/ip4/10.0.0.1/tcp/2"));
         book.learn(peer, &[found.clone(), given.clone()], AddressSource::Mdns);
         book.learn(peer, std::slice::from_ref(&given), AddressSource::Operator);
         assert_eq!(book.addresses_of(&peer), vec![given.clone(), found.clone()]);
-        [&found, &given].iter().for_each(|address| book.expire(peer, address));
+        [&found, &given]
+            .iter()
+            .for_each(|address| book.expire(peer, address));
         assert_eq!(book.addresses_of(&peer), vec![given]);
     }
 
@@ -394,7 +495,11 @@ mod tests {
         let peers: Vec<_> = (0..3).map(|_| PeerId::random()).collect();
         for peer in &peers {
             for port in 1..10 {
-                book.learn(*peer, &[at(&format!("/ip4/127.0.0.1/tcp/{port}"))], AddressSource::ThirdParty);
+                book.learn(
+                    *peer,
+                    &[at(&format!("/ip4/127.0.0.1/tcp/{port}"))],
+                    AddressSource::ThirdParty,
+                );
             }
             assert!(book.addresses_of(peer).len() <= 2);
         }
@@ -429,7 +534,11 @@ mod tests {
         assert_eq!(book.addresses_of(&trusted)[0], port(1));
         assert_eq!(book.addresses_of(&proven)[0], port(2));
         let long = at(&format!("/dns/{}/tcp/1", "a".repeat(address::MAX_BYTES)));
-        book.learn(trusted, std::slice::from_ref(&long), AddressSource::ThirdParty);
+        book.learn(
+            trusted,
+            std::slice::from_ref(&long),
+            AddressSource::ThirdParty,
+        );
         assert!(!book.addresses_of(&trusted).contains(&long));
     }
 }

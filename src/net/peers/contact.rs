@@ -9,14 +9,20 @@ impl Peers {
     /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the operator has named.
     pub(crate) fn may_contact(&self, ip: IpAddr, is_named: bool) -> bool {
         let (book, address) = (&self.dialer.book, Multiaddr::from(ip));
-        if is_named { !book.filters.deny(&address) } else { book.may_dial(&address) && !is_special(ip) }
+        if is_named {
+            !book.filters.deny(&address)
+        } else {
+            book.may_dial(&address) && !is_special(ip)
+        }
     }
 }
 
 /// Addresses of no provider: the unspecified one leads to this machine, and link-local ones to a cloud's services.
 fn is_special(ip: IpAddr) -> bool {
     match ip {
-        IpAddr::V4(ip) => ip.octets()[0] == 0 || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast(),
+        IpAddr::V4(ip) => {
+            ip.octets()[0] == 0 || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast()
+        }
         IpAddr::V6(ip) => ip.is_unspecified() || ip.is_unicast_link_local() || ip.is_multicast(),
     }
 }

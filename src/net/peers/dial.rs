@@ -50,17 +50,33 @@ pub(in super::super) struct Dialer {
 /// The addresses that are dialled together, in order. Between near machines TCP is faster than QUIC; to a distant one
 /// QUIC saves two round trips. WebSocket adds a handshake to TCP, and often a name and a second encryption.
 fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
-    let relayed = addrs.iter().filter(|address| address::is_relayed(address) && !another).cloned().collect();
-    let direct = addrs.into_iter().filter(|address| !address::is_relayed(address)).take(MAX_ADDRESSES);
+    let relayed = addrs
+        .iter()
+        .filter(|address| address::is_relayed(address) && !another)
+        .cloned()
+        .collect();
+    let direct = addrs
+        .into_iter()
+        .filter(|address| !address::is_relayed(address))
+        .take(MAX_ADDRESSES);
     let is_near = address::is_local_or_named;
     let (websocket, plain): (Vec<_>, Vec<_>) = direct.partition(address::is_websocket);
-    let (first, second) = plain.into_iter().partition(|address| address::is_tcp(address) == is_near(address));
-    [first, second, websocket, relayed].into_iter().filter(|addrs| !addrs.is_empty()).collect()
+    let (first, second) = plain
+        .into_iter()
+        .partition(|address| address::is_tcp(address) == is_near(address));
+    [first, second, websocket, relayed]
+        .into_iter()
+        .filter(|addrs| !addrs.is_empty())
+        .collect()
 }
 
 impl Dialer {
     /// Dials the addresses of a peer in the address book; `another` opens a second connection.
-    pub(in super::super) async fn dial_known(&self, peer: PeerId, another: bool) -> Result<(), NetError> {
+    pub(in super::super) async fn dial_known(
+        &self,
+        peer: PeerId,
+        another: bool,
+    ) -> Result<(), NetError> {
         let mut events = self.state.subscribe();
         let mut addrs = self.book.addresses_of(&peer);
         if addrs.is_empty() && self.state.is_connected(&peer) && !self.state.is_identified(&peer) {
@@ -83,7 +99,11 @@ impl Dialer {
     }
 
     /// Dials addresses that another peer has named. The address book may have no room for them beside stale ones.
-    pub(in super::super) async fn dial_named(&self, peer: PeerId, mut addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+    pub(in super::super) async fn dial_named(
+        &self,
+        peer: PeerId,
+        mut addrs: Vec<Multiaddr>,
+    ) -> Result<(), NetError> {
         addrs.retain(|address| address::is_supported(address) && self.book.may_dial(address));
         self.dial(Some(peer), addrs, false).await.map(drop)
     }
@@ -100,10 +120,19 @@ impl Dialer {
             stages.push(Vec::new());
         }
         let attempt = async {
-            let (mut stages, mut running, mut first) = (stages.into_iter(), FuturesUnordered::new(), None);
+            let (mut stages, mut running, mut first) =
+                (stages.into_iter(), FuturesUnordered::new(), None);
             loop {
-                running.extend(stages.next().map(|addrs| self.try_each(peer, addrs, another)));
-                let head_start = if stages.len() == 0 { Duration::MAX } else { HEAD_START };
+                running.extend(
+                    stages
+                        .next()
+                        .map(|addrs| self.try_each(peer, addrs, another)),
+                );
+                let head_start = if stages.len() == 0 {
+                    Duration::MAX
+                } else {
+                    HEAD_START
+                };
                 match tokio::time::timeout(head_start, running.next()).await {
                     Ok(Some(Ok(peer))) => return Ok(peer),
                     Ok(Some(Err(error))) => drop(first.get_or_insert(error)),
@@ -113,16 +142,23 @@ impl Dialer {
             }
         };
         // A peer with another key cannot say so.
-        let what =
-            if self.has_swarm_key { "dialling a peer, which needs this node's swarm key," } else { "dialling a peer" };
+        let what = if self.has_swarm_key {
+            "dialling a peer, which needs this node's swarm key,"
+        } else {
+            "dialling a peer"
+        };
         match tokio::time::timeout(self.limit, attempt).await {
             Ok(Err(NetError::Unreachable { target, reason })) if self.has_swarm_key => {
-                let reason =
-                    format!("{reason}; this node reaches only peers with its swarm key, and only by …/tcp/PORT");
+                let reason = format!(
+                    "{reason}; this node reaches only peers with its swarm key, and only by …/tcp/PORT"
+                );
                 Err(NetError::Unreachable { target, reason })
             }
             Ok(done) => done,
-            Err(_) => Err(NetError::Timeout { what, limit: self.limit }),
+            Err(_) => Err(NetError::Timeout {
+                what,
+                limit: self.limit,
+            }),
         }
     }
 
@@ -135,8 +171,17 @@ impl Dialer {
         role: Endpoint,
     ) -> Result<PeerId, NetError> {
         let (reply, answer) = oneshot::channel();
-        let request = DialRequest { peer, addrs, another, role, reply };
-        self.commands.send(Command::Dial(request)).await.map_err(|_| NetError::Stopped)?;
+        let request = DialRequest {
+            peer,
+            addrs,
+            another,
+            role,
+            reply,
+        };
+        self.commands
+            .send(Command::Dial(request))
+            .await
+            .map_err(|_| NetError::Stopped)?;
         answer.await.map_err(|_| NetError::Stopped)?
     }
 
@@ -147,14 +192,25 @@ impl Dialer {
         another: bool,
     ) -> Result<PeerId, NetError> {
         loop {
-            match self.request(peer, addrs.clone(), another, Endpoint::Dialer).await {
+            match self
+                .request(peer, addrs.clone(), another, Endpoint::Dialer)
+                .await
+            {
                 // libp2p aborts a whole dial when one address answers with another peer id.
-                Err(NetError::WrongPeer { expected, obtained, address }) => {
+                Err(NetError::WrongPeer {
+                    expected,
+                    obtained,
+                    address,
+                }) => {
                     let (wrong, _) = address::split(&address);
                     let before = addrs.len();
                     addrs.retain(|address| address::split(address).0 != wrong);
                     if addrs.is_empty() || addrs.len() == before {
-                        return Err(NetError::WrongPeer { expected, obtained, address: wrong });
+                        return Err(NetError::WrongPeer {
+                            expected,
+                            obtained,
+                            address: wrong,
+                        });
                     }
                 }
                 done => return done,
@@ -169,17 +225,30 @@ mod tests {
 
     #[test]
     fn near_peers_are_dialled_by_tcp_first_and_distant_ones_by_quic() {
-        let at =
-            |host| ["tcp/1", "udp/1/quic-v1"].map(|port| format!("/ip4/{host}/{port}").parse::<Multiaddr>().unwrap());
+        let at = |host| {
+            ["tcp/1", "udp/1/quic-v1"]
+                .map(|port| format!("/ip4/{host}/{port}").parse::<Multiaddr>().unwrap())
+        };
         let ([near_tcp, near_quic], [far_tcp, far_quic]) = (at("10.0.0.1"), at("198.51.100.1"));
-        let all = vec![far_tcp.clone(), far_quic.clone(), near_tcp.clone(), near_quic.clone()];
-        assert_eq!(stages(all, false), [[far_quic, near_tcp], [far_tcp, near_quic]]);
+        let all = vec![
+            far_tcp.clone(),
+            far_quic.clone(),
+            near_tcp.clone(),
+            near_quic.clone(),
+        ];
+        assert_eq!(
+            stages(all, false),
+            [[far_quic, near_tcp], [far_tcp, near_quic]]
+        );
     }
 
     #[test]
     fn websocket_is_dialled_after_plain_tcp() {
-        let [named, tcp] =
-            ["/dns4/peer.test/tcp/1/tls/ws", "/ip4/198.51.100.1/tcp/1"].map(|at| at.parse::<Multiaddr>().unwrap());
-        assert_eq!(stages(vec![named.clone(), tcp.clone()], false), [[tcp], [named]]);
+        let [named, tcp] = ["/dns4/peer.test/tcp/1/tls/ws", "/ip4/198.51.100.1/tcp/1"]
+            .map(|at| at.parse::<Multiaddr>().unwrap());
+        assert_eq!(
+            stages(vec![named.clone(), tcp.clone()], false),
+            [[tcp], [named]]
+        );
     }
 }

@@ -78,7 +78,13 @@ impl Driver {
 
     /// Starts a dial.
     pub(in super::super) fn dial(&mut self, swarm: &mut NetSwarm, request: DialRequest) {
-        let DialRequest { peer, addrs, another, role, reply } = request;
+        let DialRequest {
+            peer,
+            addrs,
+            another,
+            role,
+            reply,
+        } = request;
         if let Some(peer) = peer
             && !another
             && swarm.is_connected(&peer)
@@ -87,15 +93,27 @@ impl Driver {
             return;
         }
         let options = match (peer, addrs.first()) {
-            (Some(peer), None) => DialOpts::peer_id(peer).condition(PeerCondition::Always).build(),
+            (Some(peer), None) => DialOpts::peer_id(peer)
+                .condition(PeerCondition::Always)
+                .build(),
             (Some(peer), Some(_)) => {
-                let options = DialOpts::peer_id(peer).addresses(addrs).condition(PeerCondition::Always);
-                if role.is_listener() { options.override_role() } else { options }.build()
+                let options = DialOpts::peer_id(peer)
+                    .addresses(addrs)
+                    .condition(PeerCondition::Always);
+                if role.is_listener() {
+                    options.override_role()
+                } else {
+                    options
+                }
+                .build()
             }
             (None, Some(address)) => DialOpts::unknown_peer_id().address(address.clone()).build(),
             (None, None) => {
                 let reason = "no address was given".into();
-                let _ = reply.send(Err(NetError::Unreachable { target: "a peer".into(), reason }));
+                let _ = reply.send(Err(NetError::Unreachable {
+                    target: "a peer".into(),
+                    reason,
+                }));
                 return;
             }
         };
@@ -115,7 +133,11 @@ impl Driver {
         let pending = self.state.take_pending();
         for (peer, bypass) in pending.bypass {
             let limits = &mut swarm.behaviour_mut().limits;
-            if bypass { limits.bypass_peer_id(&peer) } else { limits.remove_peer_id(&peer) }
+            if bypass {
+                limits.bypass_peer_id(&peer)
+            } else {
+                limits.remove_peer_id(&peer)
+            }
         }
         for (peer, block) in pending.block {
             let list = &mut swarm.behaviour_mut().block_list;
@@ -137,7 +159,13 @@ impl Driver {
     /// Applies a swarm event to the address book, the shared state and the saved peers.
     pub(in super::super) fn on_event(&mut self, event: &SwarmEvent<BehaviourEvent>) {
         match event {
-            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, concurrent_dial_errors, .. } => {
+            SwarmEvent::ConnectionEstablished {
+                peer_id,
+                connection_id,
+                endpoint,
+                concurrent_dial_errors,
+                ..
+            } => {
                 for (address, _) in concurrent_dial_errors.iter().flatten() {
                     self.book.failed(*peer_id, address);
                 }
@@ -145,25 +173,40 @@ impl Driver {
                     self.book.succeeded(*peer_id, address);
                 }
                 let (address, direction) = remote(endpoint);
-                self.state.opened(*peer_id, *connection_id, address, direction);
+                self.state
+                    .opened(*peer_id, *connection_id, address, direction);
                 self.saved_peers.mark_connected(peer_id, time::now());
                 if let Some((_, reply)) = self.dials.remove(connection_id) {
                     let _ = reply.send(Ok(*peer_id));
                 }
             }
-            SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
+            SwarmEvent::ConnectionClosed {
+                peer_id,
+                connection_id,
+                cause,
+                ..
+            } => {
                 self.missed.remove(connection_id);
                 let was_server = self.state.speaks(peer_id, &self.protocol);
                 self.state.closed(*peer_id, *connection_id);
                 // Peers may close connections at will; only the loss of the last DHT server triggers a redial.
-                if matches!(cause, Some(ConnectionError::IO(_))) && self.state.speaking(&self.protocol).is_empty() {
+                if matches!(cause, Some(ConnectionError::IO(_)))
+                    && self.state.speaking(&self.protocol).is_empty()
+                {
                     match was_server {
-                        true => self.saved_peers.mark_lost(peer_id, time::now(), random::fraction()),
+                        true => {
+                            self.saved_peers
+                                .mark_lost(peer_id, time::now(), random::fraction())
+                        }
                         false => self.mark_unreachable(peer_id),
                     }
                 }
             }
-            SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
+            SwarmEvent::OutgoingConnectionError {
+                connection_id,
+                peer_id,
+                error,
+            } => {
                 if let Some(peer) = peer_id {
                     self.note_failures(*peer, error);
                     if !self.state.is_connected(peer) {
@@ -174,7 +217,11 @@ impl Driver {
                     let _ = reply.send(Err(dial_error(peer, error)));
                 }
             }
-            SwarmEvent::IncomingConnectionError { send_back_addr, error: ListenError::Denied { cause }, .. } => {
+            SwarmEvent::IncomingConnectionError {
+                send_back_addr,
+                error: ListenError::Denied { cause },
+                ..
+            } => {
                 self.refusals.note(send_back_addr, cause);
             }
             SwarmEvent::NewListenAddr { address, .. } => {
@@ -191,7 +238,9 @@ impl Driver {
             SwarmEvent::ExternalAddrExpired { address } => {
                 self.state.remove_external_addr(&address::split(address).0);
             }
-            SwarmEvent::ListenerClosed { addresses, reason, .. } => {
+            SwarmEvent::ListenerClosed {
+                addresses, reason, ..
+            } => {
                 // Relays refuse and end reservations all the time; `reachability` asks the next one.
                 if let Err(error) = reason
                     && !addresses.iter().all(address::is_relayed)
@@ -211,8 +260,12 @@ impl Driver {
     /// Applies what mDNS found to the address book. The address of a connected peer works, announced or not.
     pub(in super::super) fn on_mdns(&self, event: mdns::Event) {
         match event {
-            mdns::Event::Found(peer, address) => self.book.learn(peer, &[address], AddressSource::Mdns),
-            mdns::Event::Expired(peer, address) if !self.state.is_connected(&peer) => self.book.expire(peer, &address),
+            mdns::Event::Found(peer, address) => {
+                self.book.learn(peer, &[address], AddressSource::Mdns)
+            }
+            mdns::Event::Expired(peer, address) if !self.state.is_connected(&peer) => {
+                self.book.expire(peer, &address)
+            }
             mdns::Event::Expired(..) => {}
         }
     }
@@ -221,7 +274,9 @@ impl Driver {
         match error {
             DialError::WrongPeerId { address, .. } => {
                 self.book.forget(peer, address);
-                let change = self.saved_peers.remove_address(&peer, &address::split(address).0);
+                let change = self
+                    .saved_peers
+                    .remove_address(&peer, &address::split(address).0);
                 self.write(change);
             }
             DialError::Transport(errors) => {
@@ -258,9 +313,15 @@ impl Driver {
     fn reachable(&self, peer: &PeerId, info: &identify::Info) -> Vec<Multiaddr> {
         let near = self.state.is_on_this_host(peer);
         let usable = |address: &&Multiaddr| {
-            (near || !address::is_loopback(address)) && !address::needs_interface(address) && !self.book.is_own(address)
+            (near || !address::is_loopback(address))
+                && !address::needs_interface(address)
+                && !self.book.is_own(address)
         };
-        info.listen_addrs.iter().filter(usable).map(|address| address::split(address).0).collect()
+        info.listen_addrs
+            .iter()
+            .filter(usable)
+            .map(|address| address::split(address).0)
+            .collect()
     }
 
     /// Stores the addresses of an identify message.
@@ -274,9 +335,19 @@ impl Driver {
 fn remote(endpoint: &ConnectedPoint) -> (Multiaddr, Direction) {
     match endpoint {
         ConnectedPoint::Dialer { address, .. } => (address::split(address).0, Direction::Outbound),
-        ConnectedPoint::Listener { local_addr, send_back_addr } => {
+        ConnectedPoint::Listener {
+            local_addr,
+            send_back_addr,
+        } => {
             let from = address::split(send_back_addr).0;
-            (if from.is_empty() { local_addr.clone() } else { from }, Direction::Inbound)
+            (
+                if from.is_empty() {
+                    local_addr.clone()
+                } else {
+                    from
+                },
+                Direction::Inbound,
+            )
         }
     }
 }
@@ -286,29 +357,58 @@ fn dial_error(peer: Option<PeerId>, error: &DialError) -> NetError {
     match error {
         DialError::LocalPeerId { .. } => NetError::OwnAddress,
         DialError::WrongPeerId { obtained, address } => match peer {
-            Some(expected) => {
-                NetError::WrongPeer { expected, obtained: Box::new(*obtained), address: address::split(address).0 }
-            }
-            None => NetError::Unreachable { target: target(), reason: "its identity is contradictory".into() },
+            Some(expected) => NetError::WrongPeer {
+                expected,
+                obtained: Box::new(*obtained),
+                address: address::split(address).0,
+            },
+            None => NetError::Unreachable {
+                target: target(),
+                reason: "its identity is contradictory".into(),
+            },
         },
         DialError::NoAddresses => match peer {
             Some(peer) => NetError::NoAddress { peer },
-            None => NetError::Unreachable { target: target(), reason: "no address was given".into() },
+            None => NetError::Unreachable {
+                target: target(),
+                reason: "no address was given".into(),
+            },
         },
-        DialError::Denied { cause } if cause.downcast_ref::<libp2p_allow_block_list::Blocked>().is_some() => {
-            let reason = format!("{}; 'ipfs-kit swarm unban PEER' ends its ban", root_cause(cause));
-            NetError::Refused { target: target(), reason }
+        DialError::Denied { cause }
+            if cause
+                .downcast_ref::<libp2p_allow_block_list::Blocked>()
+                .is_some() =>
+        {
+            let reason = format!(
+                "{}; 'ipfs-kit swarm unban PEER' ends its ban",
+                root_cause(cause)
+            );
+            NetError::Refused {
+                target: target(),
+                reason,
+            }
         }
-        DialError::Denied { cause } => NetError::Refused { target: target(), reason: root_cause(cause) },
-        DialError::Transport(errors) => NetError::Unreachable { target: target(), reason: transport_errors(errors) },
-        other => NetError::Unreachable { target: target(), reason: other.to_string() },
+        DialError::Denied { cause } => NetError::Refused {
+            target: target(),
+            reason: root_cause(cause),
+        },
+        DialError::Transport(errors) => NetError::Unreachable {
+            target: target(),
+            reason: transport_errors(errors),
+        },
+        other => NetError::Unreachable {
+            target: target(),
+            reason: other.to_string(),
+        },
     }
 }
 
 fn transport_errors(errors: &[(Multiaddr, TransportError<std::io::Error>)]) -> String {
     let reason = |(address, error): &(Multiaddr, TransportError<std::io::Error>)| {
         let why = match error {
-            TransportError::MultiaddrNotSupported(_) => "this kind of address is not supported".to_owned(),
+            TransportError::MultiaddrNotSupported(_) => {
+                "this kind of address is not supported".to_owned()
+            }
             TransportError::Other(error) => root_cause(error),
         };
         format!("{}: {why}", address::split(address).0)
@@ -332,13 +432,21 @@ mod tests {
     #[test]
     fn a_peer_that_came_through_a_relay_has_the_address_of_the_relay() {
         let (relay, peer) = (PeerId::random(), PeerId::random());
-        let local_addr: Multiaddr = format!("/ip4/198.18.0.1/tcp/4001/p2p/{relay}/p2p-circuit").parse().unwrap();
+        let local_addr: Multiaddr = format!("/ip4/198.18.0.1/tcp/4001/p2p/{relay}/p2p-circuit")
+            .parse()
+            .unwrap();
         let send_back_addr = format!("/p2p/{peer}").parse().unwrap();
-        let (address, direction) = remote(&ConnectedPoint::Listener { local_addr: local_addr.clone(), send_back_addr });
+        let (address, direction) = remote(&ConnectedPoint::Listener {
+            local_addr: local_addr.clone(),
+            send_back_addr,
+        });
         assert_eq!((&address, direction), (&local_addr, Direction::Inbound));
         assert!(address::is_relayed(&address));
         let send_back_addr: Multiaddr = "/ip4/10.0.0.1/tcp/5".parse().unwrap();
-        let direct = ConnectedPoint::Listener { local_addr, send_back_addr: send_back_addr.clone() };
+        let direct = ConnectedPoint::Listener {
+            local_addr,
+            send_back_addr: send_back_addr.clone(),
+        };
         assert_eq!(remote(&direct).0, send_back_addr);
     }
 }

@@ -54,29 +54,51 @@ impl Reports {
     /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no receiver or its queue is full.
     fn report(&self, peer: PeerId) -> Option<CancellationToken> {
         let (mut inner, now) = (self.inner(), time::now());
-        inner.recent.retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
+        inner
+            .recent
+            .retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
         if let Some((_, done)) = inner.recent.get(&peer) {
             return Some(done.clone());
         }
         let done = CancellationToken::new();
-        inner.queue.as_ref()?.try_send(Unreached { peer, _done: done.clone().drop_guard() }).ok()?;
+        inner
+            .queue
+            .as_ref()?
+            .try_send(Unreached {
+                peer,
+                _done: done.clone().drop_guard(),
+            })
+            .ok()?;
         inner.recent.insert(peer, (now, done.clone()));
         Some(done)
     }
 }
 
 /// A peer's addresses to send to another peer. `seen` and `recipient` are the remote addresses of their connections.
-fn addresses_for(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
-    let mut addrs = address::ip(seen).map(|outer| address::translated(announced, outer)).unwrap_or_default();
+fn addresses_for(
+    announced: &[Multiaddr],
+    seen: &Multiaddr,
+    recipient: &Multiaddr,
+) -> Vec<Multiaddr> {
+    let mut addrs = address::ip(seen)
+        .map(|outer| address::translated(announced, outer))
+        .unwrap_or_default();
     // Most NATs keep the port; a QUIC connection may show the one that was chosen instead.
     if !addrs.is_empty() && !address::is_tcp(seen) && !addrs.contains(seen) {
         addrs.push(seen.clone());
     }
     addrs.extend_from_slice(announced);
     let same_host = address::is_loopback(seen) && address::is_loopback(recipient);
-    let same_network = !address::is_public(recipient) || address::ip(recipient) == address::ip(seen);
+    let same_network =
+        !address::is_public(recipient) || address::ip(recipient) == address::ip(seen);
     addrs.retain(|own| !address::is_relayed(own));
-    addrs.retain(|own| if address::is_loopback(own) { same_host } else { same_network || address::is_public(own) });
+    addrs.retain(|own| {
+        if address::is_loopback(own) {
+            same_host
+        } else {
+            same_network || address::is_public(own)
+        }
+    });
     address::fitting(addrs)
 }
 
@@ -92,14 +114,24 @@ impl Peers {
     pub(crate) async fn reach(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
         let mut dial = pin!(self.connect_peer(peer, addrs));
         let early = match tokio::time::timeout(HEAD_START, &mut dial).await {
-            Ok(done @ (Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))) => return done,
+            Ok(done @ (Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))) => {
+                return done;
+            }
             early => early.ok(),
         };
         let Some(introduced) = self.unreached.report(peer) else {
-            return if let Some(failed) = early { failed } else { dial.await };
+            return if let Some(failed) = early {
+                failed
+            } else {
+                dial.await
+            };
         };
         let both = async {
-            let dialled = if let Some(failed) = early { failed } else { dial.await };
+            let dialled = if let Some(failed) = early {
+                failed
+            } else {
+                dial.await
+            };
             introduced.cancelled().await;
             dialled
         };
@@ -138,15 +170,25 @@ impl Peers {
         announced: &[Multiaddr],
     ) -> Option<Vec<Multiaddr>> {
         let state = &self.dialer.state;
-        Some(addresses_for(announced, &state.seen_at(peer)?, &state.seen_at(recipient)?))
+        Some(addresses_for(
+            announced,
+            &state.seen_at(peer)?,
+            &state.seen_at(recipient)?,
+        ))
     }
 
     /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the same time, QUIC passes
     /// the routers of both.
-    pub(crate) async fn dial_introduced(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+    pub(crate) async fn dial_introduced(
+        &self,
+        peer: PeerId,
+        addrs: Vec<Multiaddr>,
+    ) -> Result<(), NetError> {
         let mut addrs = address::fitting(addrs);
         addrs.retain(|address| address::is_supported(address) && !address::is_relayed(address));
-        addrs.iter().for_each(|address| self.dialer.book.trust_introduced(address));
+        addrs
+            .iter()
+            .for_each(|address| self.dialer.book.trust_introduced(address));
         self.dialer.dial(Some(peer), addrs, false).await.map(drop)
     }
 
@@ -158,13 +200,22 @@ impl Peers {
         stream: Stream,
         dials: bool,
     ) -> Result<(), NetError> {
-        let tunnel = Multiaddr::empty().with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
+        let tunnel = Multiaddr::empty()
+            .with(Protocol::P2p(relay))
+            .with(Protocol::P2pCircuit);
         let full = tunnel.clone().with(Protocol::P2p(peer));
         self.dialer.book.trust(&tunnel);
         // The streams inside it count towards the limits of bandwidth.
         self.tunnels.insert(full.clone(), stream.without_rate());
-        let role = if dials { Endpoint::Dialer } else { Endpoint::Listener };
-        let connected = self.dialer.request(Some(peer), vec![tunnel], true, role).await;
+        let role = if dials {
+            Endpoint::Dialer
+        } else {
+            Endpoint::Listener
+        };
+        let connected = self
+            .dialer
+            .request(Some(peer), vec![tunnel], true, role)
+            .await;
         // The swarm may have refused the dial before the transport saw it.
         self.tunnels.take(&full);
         connected.map(drop)
@@ -178,36 +229,67 @@ mod tests {
     fn told_to(recipient: &str, seen: &str, announced: &[&str]) -> Vec<String> {
         let at = |text: &str| text.parse::<Multiaddr>().unwrap();
         let announced: Vec<_> = announced.iter().map(|text| at(text)).collect();
-        addresses_for(&announced, &at(seen), &at(recipient)).iter().map(ToString::to_string).collect()
+        addresses_for(&announced, &at(seen), &at(recipient))
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     #[test]
     fn a_peer_behind_a_nat_is_introduced_by_its_outer_address() {
-        let [host, tcp, quic] = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1", "/ip4/10.0.0.2/udp/1/quic-v1"];
-        let [outer_tcp, outer_quic] = ["/ip4/198.51.100.1/tcp/1", "/ip4/198.51.100.1/udp/1/quic-v1"];
-        let (own, far, seen) = ([host, tcp, quic], "/ip4/203.0.113.1/tcp/7", "/ip4/198.51.100.1/tcp/9");
+        let [host, tcp, quic] = [
+            "/ip4/127.0.0.1/tcp/1",
+            "/ip4/10.0.0.2/tcp/1",
+            "/ip4/10.0.0.2/udp/1/quic-v1",
+        ];
+        let [outer_tcp, outer_quic] =
+            ["/ip4/198.51.100.1/tcp/1", "/ip4/198.51.100.1/udp/1/quic-v1"];
+        let (own, far, seen) = (
+            [host, tcp, quic],
+            "/ip4/203.0.113.1/tcp/7",
+            "/ip4/198.51.100.1/tcp/9",
+        );
         assert_eq!(told_to(far, seen, &own), [outer_tcp, outer_quic]);
-        assert_eq!(told_to("/ip4/198.51.100.1/tcp/8", seen, &own), [outer_tcp, outer_quic, tcp, quic]);
+        assert_eq!(
+            told_to("/ip4/198.51.100.1/tcp/8", seen, &own),
+            [outer_tcp, outer_quic, tcp, quic]
+        );
         let mapped = "/ip4/198.51.100.1/udp/9/quic-v1";
         assert_eq!(told_to(far, mapped, &own), [outer_tcp, outer_quic, mapped]);
     }
 
     #[test]
     fn an_introduction_names_no_address_outside_its_scope() {
-        let own @ [host, private, public] = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1", "/ip4/198.51.100.1/tcp/1"];
-        assert_eq!(told_to("/ip4/127.0.0.1/tcp/7", "/ip4/127.0.0.1/tcp/9", &own), [host, private, public]);
-        assert_eq!(told_to("/ip4/10.0.0.3/tcp/7", "/ip4/127.0.0.1/tcp/9", &own), [private, public]);
-        assert_eq!(told_to("/ip4/203.0.113.1/tcp/7", "/ip4/10.0.0.2/tcp/9", &own), [public]);
+        let own @ [host, private, public] = [
+            "/ip4/127.0.0.1/tcp/1",
+            "/ip4/10.0.0.2/tcp/1",
+            "/ip4/198.51.100.1/tcp/1",
+        ];
+        assert_eq!(
+            told_to("/ip4/127.0.0.1/tcp/7", "/ip4/127.0.0.1/tcp/9", &own),
+            [host, private, public]
+        );
+        assert_eq!(
+            told_to("/ip4/10.0.0.3/tcp/7", "/ip4/127.0.0.1/tcp/9", &own),
+            [private, public]
+        );
+        assert_eq!(
+            told_to("/ip4/203.0.113.1/tcp/7", "/ip4/10.0.0.2/tcp/9", &own),
+            [public]
+        );
     }
 
     #[test]
     fn a_peer_is_reported_once_for_all_who_want_it() {
-        let (reports, peer, (queue, mut receiver)) = (Reports::default(), PeerId::random(), mpsc::channel(2));
+        let (reports, peer, (queue, mut receiver)) =
+            (Reports::default(), PeerId::random(), mpsc::channel(2));
         assert!(reports.report(peer).is_none());
         reports.inner().queue = Some(queue);
         let waiting = [reports.report(peer).unwrap(), reports.report(peer).unwrap()];
         let unreached = receiver.try_recv().unwrap();
-        assert!(receiver.try_recv().is_err() && !waiting.iter().any(CancellationToken::is_cancelled));
+        assert!(
+            receiver.try_recv().is_err() && !waiting.iter().any(CancellationToken::is_cancelled)
+        );
         drop(unreached);
         assert!(waiting.iter().all(CancellationToken::is_cancelled));
     }

@@ -31,7 +31,8 @@ pub(super) use self::{
     state::SwarmState,
 };
 use super::{
-    AddressFilter, address, error::NetError, reachability::Reachability, streams::Streams, transport::tunnels::Tunnels,
+    AddressFilter, address, error::NetError, reachability::Reachability, streams::Streams,
+    transport::tunnels::Tunnels,
 };
 use crate::base::{Multiaddr, PeerId};
 
@@ -106,7 +107,10 @@ impl Peers {
         if !address::is_supported(&bare) {
             let reason =
                 "only …/tcp/PORT, …/ws, …/tls/ws and …/udp/PORT/quic-v1 of a host that is named or numbered are".into();
-            return Err(NetError::BadAddress { address: address.to_string(), reason });
+            return Err(NetError::BadAddress {
+                address: address.to_string(),
+                reason,
+            });
         }
         if self.dialer.book.is_own(&bare) {
             return Err(NetError::OwnAddress);
@@ -114,7 +118,9 @@ impl Peers {
         self.dialer.book.trust(&bare);
         match peer {
             Some(peer) => {
-                self.dialer.book.learn(peer, std::slice::from_ref(&bare), AddressSource::Operator);
+                self.dialer
+                    .book
+                    .learn(peer, std::slice::from_ref(&bare), AddressSource::Operator);
                 if self.is_connected(&peer) {
                     return Ok(peer);
                 }
@@ -122,7 +128,9 @@ impl Peers {
             }
             None => {
                 let peer = self.dialer.dial(None, vec![bare.clone()], false).await?;
-                self.dialer.book.learn(peer, &[bare], AddressSource::Operator);
+                self.dialer
+                    .book
+                    .learn(peer, &[bare], AddressSource::Operator);
                 Ok(peer)
             }
         }
@@ -205,7 +213,9 @@ impl Peers {
     pub fn protocols(&self) -> Vec<String> {
         let mut all = self.protocols.clone();
         let hop = || libp2p::relay::HOP_PROTOCOL_NAME.to_string();
-        self.dialer.state.findings(|findings| all.extend(findings.is_relay.then(hop)));
+        self.dialer
+            .state
+            .findings(|findings| all.extend(findings.is_relay.then(hop)));
         all.extend(self.streams.accepted().into_iter().map(str::to_owned));
         all.sort_unstable();
         all.dedup();
@@ -219,7 +229,9 @@ impl Peers {
 
     /// Adds addresses named by other peers; public ones are not dialled.
     pub fn hint_address(&self, peer: PeerId, addrs: Vec<Multiaddr>) {
-        self.dialer.book.learn(peer, &addrs, AddressSource::ThirdParty);
+        self.dialer
+            .book
+            .learn(peer, &addrs, AddressSource::ThirdParty);
     }
 
     /// The number of peers in the address book.
@@ -259,7 +271,9 @@ impl Peers {
 
     /// Finds peers of the local network by mDNS from now on, unless all listen addresses are loopback ones.
     pub fn start_mdns(&self) {
-        self.dialer.state.queue_command(|pending| pending.mdns = true);
+        self.dialer
+            .state
+            .queue_command(|pending| pending.mdns = true);
     }
 
     /// The address filters.
@@ -275,8 +289,14 @@ impl Peers {
         }
         // A connection that was dialled by a name does not know its IP address; the next dial checks it.
         let named = self.dialer.book.has_dialled_in(&filter);
-        let denied = |at: &Multiaddr| address::ip(at).map_or(named && address::is_named(at), |ip| filter.matches(ip));
-        self.dialer.state.connected_at(denied).into_iter().for_each(|peer| self.disconnect(peer));
+        let denied = |at: &Multiaddr| {
+            address::ip(at).map_or(named && address::is_named(at), |ip| filter.matches(ip))
+        };
+        self.dialer
+            .state
+            .connected_at(denied)
+            .into_iter()
+            .for_each(|peer| self.disconnect(peer));
         true
     }
 

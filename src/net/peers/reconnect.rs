@@ -23,15 +23,21 @@ impl SavedPeers {
     /// Reads the saved peers; none are loaded when the store fails.
     pub(in super::super) fn load(store: &dyn DhtStore) -> Self {
         let mut saved_peers = SavedPeers::default();
-        let mut rows = store.load(Some(&[PREFIX]), 2 * MAX_PEERS).unwrap_or_default();
+        let mut rows = store
+            .load(Some(&[PREFIX]), 2 * MAX_PEERS)
+            .unwrap_or_default();
         rows.retain(|(key, value)| {
-            key.first() == Some(&PREFIX) && !saved_peers.restore(key, value, time::unix_ms(), time::now())
+            key.first() == Some(&PREFIX)
+                && !saved_peers.restore(key, value, time::unix_ms(), time::now())
         });
         let stale: Vec<_> = rows.into_iter().map(|(key, _)| (key, None)).collect();
         if !stale.is_empty()
             && let Err(error) = store.write(stale)
         {
-            tracing::debug!(error, "stale saved peers could not be deleted from the store");
+            tracing::debug!(
+                error,
+                "stale saved peers could not be deleted from the store"
+            );
         }
         saved_peers
     }
@@ -42,7 +48,11 @@ impl Driver {
     pub(in super::super) fn restore_to_address_book(&self) {
         for (peer, addrs) in self.saved_peers.all() {
             for (address, trusted) in addrs {
-                let source = if *trusted { AddressSource::Operator } else { AddressSource::Proven };
+                let source = if *trusted {
+                    AddressSource::Operator
+                } else {
+                    AddressSource::Proven
+                };
                 self.book.learn(peer, std::slice::from_ref(address), source);
             }
         }
@@ -81,12 +91,16 @@ impl Driver {
             return;
         }
         let servers = self.state.speaking(&self.protocol).into_iter();
-        let unproven = servers.filter(|peer| !self.saved_peers.contains(peer) && !self.probed.contains(peer));
+        let unproven =
+            servers.filter(|peer| !self.saved_peers.contains(peer) && !self.probed.contains(peer));
         for peer in unproven.take(MAX_PROBES).collect::<Vec<_>>() {
             self.probed.put(peer, ());
             let addrs = self.book.addresses_of(&peer);
             if !addrs.is_empty() {
-                let options = DialOpts::peer_id(peer).addresses(addrs).condition(PeerCondition::Always).build();
+                let options = DialOpts::peer_id(peer)
+                    .addresses(addrs)
+                    .condition(PeerCondition::Always)
+                    .build();
                 if let Err(error) = swarm.dial(options) {
                     tracing::debug!(%peer, %error, "the addresses of the peer cannot be probed");
                 }
@@ -96,20 +110,33 @@ impl Driver {
 
     /// Saves an identified peer when it is a DHT server and this node has dialled it.
     pub(super) fn save_peer(&mut self, peer: PeerId, info: &identify::Info) {
-        let serves = info.protocols.iter().any(|name| name.as_ref() == self.protocol);
+        let serves = info
+            .protocols
+            .iter()
+            .any(|name| name.as_ref() == self.protocol);
         if !serves {
             let change = self.saved_peers.forget(&peer);
             self.write(change);
-        } else if let Some(address) = self.state.dialled(&peer).filter(|address| !is_tunnel(address)) {
+        } else if let Some(address) = self
+            .state
+            .dialled(&peer)
+            .filter(|address| !is_tunnel(address))
+        {
             let trusted = self.book.stays_trusted(&address);
-            let changes = self.saved_peers.record_success(peer, (address, trusted), time::unix_ms(), time::now());
+            let changes = self.saved_peers.record_success(
+                peer,
+                (address, trusted),
+                time::unix_ms(),
+                time::now(),
+            );
             self.write(changes);
         }
     }
 
     /// Records that the peer is unreachable.
     pub(super) fn mark_unreachable(&mut self, peer: &PeerId) {
-        self.saved_peers.mark_unreachable(peer, time::now(), random::fraction());
+        self.saved_peers
+            .mark_unreachable(peer, time::now(), random::fraction());
     }
 
     pub(super) fn write(&self, changes: impl IntoIterator<Item = StoreChange>) {

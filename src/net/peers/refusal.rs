@@ -21,15 +21,22 @@ impl Peers {
     /// Whether connections to the peer's TCP addresses are refused. False if one accepts, or none answers within `limit`.
     pub(crate) async fn refuses(&self, peer: &PeerId, limit: Duration) -> bool {
         let (mut known, book) = (self.addresses_of(peer), &self.dialer.book);
-        known.retain(|known| !address::is_relayed(known) && !book.is_own(known) && book.may_dial(known));
+        known.retain(|known| {
+            !address::is_relayed(known) && !book.is_own(known) && book.may_dial(known)
+        });
         // From another machine these lead to this one.
         if known.iter().any(|known| !address::is_loopback(known)) {
             known.retain(|known| !address::is_loopback(known));
         }
-        let asked = known.iter().filter_map(socket).map(|at| timeout(limit, TcpStream::connect(at)));
+        let asked = known
+            .iter()
+            .filter_map(socket)
+            .map(|at| timeout(limit, TcpStream::connect(at)));
         let answers = join_all(asked).await;
         let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
-        answers.iter().any(|answer| matches!(answer, Ok(Err(e)) if refused(e)))
+        answers
+            .iter()
+            .any(|answer| matches!(answer, Ok(Err(e)) if refused(e)))
             && !answers.iter().any(|answer| matches!(answer, Ok(Ok(_))))
     }
 }

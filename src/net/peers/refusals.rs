@@ -33,10 +33,14 @@ fn is_due(warned: &mut Option<Instant>) -> bool {
 impl Refusals {
     /// Takes a denied inbound connection. Bans and filters are no reason to warn.
     pub(super) fn note(&mut self, from: &Multiaddr, cause: &ConnectionDenied) {
-        let (reason, settings) = match (cause.downcast_ref::<Exceeded>(), cause.downcast_ref::<CrowdedAddress>()) {
-            (Some(limit), _) => {
-                (limit.to_string(), "swarm.connections, swarm.pending_connections or swarm.connections_per_peer")
-            }
+        let (reason, settings) = match (
+            cause.downcast_ref::<Exceeded>(),
+            cause.downcast_ref::<CrowdedAddress>(),
+        ) {
+            (Some(limit), _) => (
+                limit.to_string(),
+                "swarm.connections, swarm.pending_connections or swarm.connections_per_peer",
+            ),
             (_, Some(crowded)) => (crowded.to_string(), "swarm.connections_per_address"),
             (None, None) => return,
         };

@@ -26,7 +26,10 @@ const MIN_CONNECTED: usize = 4;
 const MAX_DIALS: usize = 4;
 /// With so many saved peers, no further addresses are probed.
 const MIN_SAVED: usize = 8;
-const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(60),
+};
 /// The version of a row's format.
 const FORMAT: u8 = 1;
 
@@ -61,7 +64,9 @@ pub(in super::super) struct SavedPeers {
 impl SavedPeers {
     /// Restores a peer from its row in the store; false when the row is damaged or too old.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8], now_ms: u64, now: Instant) -> bool {
-        let Some((peer, mut known)) = decode(key, value, now) else { return false };
+        let Some((peer, mut known)) = decode(key, value, now) else {
+            return false;
+        };
         // A clock that was set back must not extend its age limit.
         known.last_ms = known.last_ms.min(now_ms);
         let keep = now_ms - known.last_ms < MAX_AGE_MS && self.peers.len() < MAX_PEERS;
@@ -80,7 +85,13 @@ impl SavedPeers {
         now: Instant,
     ) -> Vec<StoreChange> {
         let status = Status::Connected { since: now };
-        let fresh = SavedPeer { addrs: Vec::new(), last_ms: 0, successes: 0, status, failures: 0 };
+        let fresh = SavedPeer {
+            addrs: Vec::new(),
+            last_ms: 0,
+            successes: 0,
+            status,
+            failures: 0,
+        };
         let known = self.peers.entry(peer).or_insert(fresh);
         let new = known.addrs.first() != Some(&address);
         let counts = now_ms.saturating_sub(known.last_ms) >= COUNT_INTERVAL_MS;
@@ -97,7 +108,9 @@ impl SavedPeers {
         let mut changes = vec![(key(&peer), Some(encode(known)))];
         if self.peers.len() > MAX_PEERS {
             let others = self.peers.iter().filter(|(other, _)| **other != peer);
-            let least = others.min_by_key(|(_, known)| known.rank()).map(|(other, _)| *other);
+            let least = others
+                .min_by_key(|(_, known)| known.rank())
+                .map(|(other, _)| *other);
             changes.extend(least.and_then(|least| self.forget(&least)));
         }
         changes
@@ -109,7 +122,11 @@ impl SavedPeers {
     }
 
     /// Removes an address at which another peer answers. Returns the change for the store.
-    pub(super) fn remove_address(&mut self, peer: &PeerId, address: &Multiaddr) -> Option<StoreChange> {
+    pub(super) fn remove_address(
+        &mut self,
+        peer: &PeerId,
+        address: &Multiaddr,
+    ) -> Option<StoreChange> {
         let known = self.peers.get_mut(peer)?;
         let before = known.addrs.len();
         known.addrs.retain(|(other, _)| other != address);
@@ -138,13 +155,18 @@ impl SavedPeers {
                 known.failures = 0;
             }
             known.failures = known.failures.saturating_add(1);
-            known.status = Status::Unreachable { due: now + RETRY.wait(known.failures, jitter) };
+            known.status = Status::Unreachable {
+                due: now + RETRY.wait(known.failures, jitter),
+            };
         }
     }
 
     /// Records that the connection to the last DHT server is lost: those that closed before it count no longer either.
     pub(super) fn mark_lost(&mut self, last: &PeerId, now: Instant, jitter: f64) {
-        let lost = self.peers.iter().filter(|(peer, known)| known.is_connected() || *peer == last);
+        let lost = self
+            .peers
+            .iter()
+            .filter(|(peer, known)| known.is_connected() || *peer == last);
         for peer in lost.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             self.mark_unreachable(&peer, now, jitter);
         }
@@ -152,12 +174,27 @@ impl SavedPeers {
 
     /// The peers to dial now; none while enough are connected.
     pub(super) fn due(&mut self, now: Instant) -> Vec<PeerId> {
-        if self.peers.values().filter(|known| known.is_connected()).count() >= MIN_CONNECTED {
+        if self
+            .peers
+            .values()
+            .filter(|known| known.is_connected())
+            .count()
+            >= MIN_CONNECTED
+        {
             return Vec::new();
         }
-        let dialing = self.peers.values().filter(|known| known.status == Status::Dialing).count();
-        let due = |known: &SavedPeer| matches!(known.status, Status::Unreachable { due } if due <= now);
-        let mut due: Vec<_> = self.peers.iter_mut().filter(|(_, known)| due(known)).collect();
+        let dialing = self
+            .peers
+            .values()
+            .filter(|known| known.status == Status::Dialing)
+            .count();
+        let due =
+            |known: &SavedPeer| matches!(known.status, Status::Unreachable { due } if due <= now);
+        let mut due: Vec<_> = self
+            .peers
+            .iter_mut()
+            .filter(|(_, known)| due(known))
+            .collect();
         due.sort_by_key(|(_, known)| (known.failures, Reverse(known.rank())));
         due.truncate(MAX_DIALS.saturating_sub(dialing));
         for (_, known) in &mut due {
@@ -179,7 +216,9 @@ impl SavedPeers {
     pub(in super::super) fn all(&self) -> Vec<(PeerId, &[SavedAddress])> {
         let mut all: Vec<_> = self.peers.iter().collect();
         all.sort_by_key(|(_, known)| (known.failures, Reverse(known.rank())));
-        all.into_iter().map(|(peer, known)| (*peer, &known.addrs[..])).collect()
+        all.into_iter()
+            .map(|(peer, known)| (*peer, &known.addrs[..]))
+            .collect()
     }
 }
 
@@ -190,7 +229,11 @@ impl SavedPeer {
 
     /// The eviction order, smallest first: peers with trusted addresses last, then by number of successes.
     fn rank(&self) -> (bool, u32, u64) {
-        (self.addrs.iter().any(|(_, trusted)| *trusted), self.successes, self.last_ms)
+        (
+            self.addrs.iter().any(|(_, trusted)| *trusted),
+            self.successes,
+            self.last_ms,
+        )
     }
 }
 
@@ -217,13 +260,20 @@ fn decode(key: &[u8], value: &[u8], now: Instant) -> Option<(PeerId, SavedPeer)>
     let (successes, mut rest) = value.split_first_chunk::<4>()?;
     let mut addrs = Vec::new();
     while let Some(([trusted, high, low], more)) = rest.split_first_chunk::<3>() {
-        let (address, more) = more.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))?;
+        let (address, more) =
+            more.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))?;
         addrs.push((Multiaddr::try_from(address.to_vec()).ok()?, *trusted != 0));
         rest = more;
     }
     let good = rest.is_empty() && (1..=MAX_ADDRESSES).contains(&addrs.len());
     let (last_ms, successes) = (u64::from_be_bytes(*last_ms), u32::from_be_bytes(*successes));
-    let known = SavedPeer { addrs, last_ms, successes, status: Status::Unreachable { due: now }, failures: 0 };
+    let known = SavedPeer {
+        addrs,
+        last_ms,
+        successes,
+        status: Status::Unreachable { due: now },
+        failures: 0,
+    };
     good.then_some((peer, known))
 }
 
@@ -240,10 +290,14 @@ mod tests {
     fn rows_round_trip_unless_old_or_damaged() {
         let (mut before, peer, now) = (SavedPeers::default(), PeerId::random(), time::now());
         before.record_success(peer, at(1), MAX_AGE_MS, now);
-        let row = before.record_success(peer, (at(2).0, true), MAX_AGE_MS, now).remove(0);
+        let row = before
+            .record_success(peer, (at(2).0, true), MAX_AGE_MS, now)
+            .remove(0);
         let (key, value) = (row.0, row.1.unwrap());
         assert!(
-            before.record_success(peer, (at(2).0, true), MAX_AGE_MS + 1, now).is_empty(),
+            before
+                .record_success(peer, (at(2).0, true), MAX_AGE_MS + 1, now)
+                .is_empty(),
             "it is not written for each connection"
         );
         let mut after = SavedPeers::default();
@@ -254,7 +308,11 @@ mod tests {
         for len in 0..value.len() {
             // Cut after its first address the row is still valid.
             let whole = len == value.len() - 3 - at(1).0.len();
-            assert_eq!(SavedPeers::default().restore(&key, &value[..len], MAX_AGE_MS, now), whole, "{len}");
+            assert_eq!(
+                SavedPeers::default().restore(&key, &value[..len], MAX_AGE_MS, now),
+                whole,
+                "{len}"
+            );
         }
         assert!(!after.restore(&key[1..], &value, MAX_AGE_MS, now));
         assert!(
@@ -272,8 +330,12 @@ mod tests {
         known.record_success(old, at(1), 3 * COUNT_INTERVAL_MS, now);
         known.record_success(trusted, (at(2).0, true), COUNT_INTERVAL_MS, now);
         for i in 0..2 * MAX_PEERS as u64 {
-            let changes = known.record_success(PeerId::random(), at(i + 3), 4 * COUNT_INTERVAL_MS + i, now);
-            assert_eq!(changes.len() > 1, known.peers.len() == MAX_PEERS && i >= MAX_PEERS as u64 - 2);
+            let changes =
+                known.record_success(PeerId::random(), at(i + 3), 4 * COUNT_INTERVAL_MS + i, now);
+            assert_eq!(
+                changes.len() > 1,
+                known.peers.len() == MAX_PEERS && i >= MAX_PEERS as u64 - 2
+            );
         }
         assert_eq!(known.peers.len(), MAX_PEERS);
         assert!(known.contains(&old) && known.contains(&trusted));
@@ -283,24 +345,37 @@ mod tests {
     fn unreachable_peers_are_dialled_with_backoff_until_enough_are_connected() {
         let (mut known, now) = (SavedPeers::default(), time::now());
         let peers: Vec<_> = (0..6).map(|_| PeerId::random()).collect();
-        peers.iter().for_each(|peer| drop(known.record_success(*peer, at(1), COUNT_INTERVAL_MS, now)));
+        peers
+            .iter()
+            .for_each(|peer| drop(known.record_success(*peer, at(1), COUNT_INTERVAL_MS, now)));
         assert!(known.due(now).is_empty());
-        peers.iter().for_each(|peer| known.mark_unreachable(peer, now, 0.0));
+        peers
+            .iter()
+            .for_each(|peer| known.mark_unreachable(peer, now, 0.0));
         assert!(known.due(now).is_empty(), "they wait");
         let mut later = now + Duration::from_secs(1);
         let first = known.due(later);
         assert_eq!(first.len(), MAX_DIALS);
         assert!(known.due(later).is_empty(), "no more at once");
-        first.iter().for_each(|peer| known.mark_unreachable(peer, later, 0.0));
+        first
+            .iter()
+            .for_each(|peer| known.mark_unreachable(peer, later, 0.0));
         let second = known.due(later);
-        assert!(second.len() == 2 && second.iter().all(|peer| !first.contains(peer)), "the others have their turn");
+        assert!(
+            second.len() == 2 && second.iter().all(|peer| !first.contains(peer)),
+            "the others have their turn"
+        );
         // The backoff ends at one minute.
         for _ in 0..100 {
-            peers.iter().for_each(|peer| known.mark_unreachable(peer, later, 0.0));
+            peers
+                .iter()
+                .for_each(|peer| known.mark_unreachable(peer, later, 0.0));
             later += RETRY.max;
             assert_eq!(known.due(later).len(), MAX_DIALS);
         }
-        peers[..MIN_CONNECTED].iter().for_each(|peer| known.mark_connected(peer, later));
+        peers[..MIN_CONNECTED]
+            .iter()
+            .for_each(|peer| known.mark_connected(peer, later));
         known.mark_unreachable(&peers[5], later, 0.0);
         assert!(known.due(later + RETRY.max).is_empty());
     }

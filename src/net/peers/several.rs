@@ -30,7 +30,11 @@ impl Peers {
             }
         }
         let dials = peers.into_iter().map(|(peer, addrs)| async move {
-            tokio::time::timeout(LIMIT, self.connect_peer(peer, addrs)).await.ok()?.ok().map(|()| peer)
+            tokio::time::timeout(LIMIT, self.connect_peer(peer, addrs))
+                .await
+                .ok()?
+                .ok()
+                .map(|()| peer)
         });
         join_all(dials).await.into_iter().flatten().collect()
     }

@@ -74,7 +74,12 @@ pub(in super::super) struct SwarmState {
 impl SwarmState {
     pub(in super::super) fn new() -> Self {
         let (events, external_changes) = (broadcast::channel(EVENT_QUEUE).0, watch::Sender::new(0));
-        SwarmState { inner: Mutex::default(), events, external_changes, pending_notify: Notify::new() }
+        SwarmState {
+            inner: Mutex::default(),
+            events,
+            external_changes,
+            pending_notify: Notify::new(),
+        }
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -108,51 +113,78 @@ impl SwarmState {
     }
 
     pub(in super::super) fn is_identified(&self, peer: &PeerId) -> bool {
-        self.inner().connected.get(peer).is_some_and(|connected| connected.identified)
+        self.inner()
+            .connected
+            .get(peer)
+            .is_some_and(|connected| connected.identified)
     }
 
     /// Whether a connection to the peer runs over loopback.
     pub(super) fn is_on_this_host(&self, peer: &PeerId) -> bool {
         let inner = self.inner();
-        let connections = inner.connected.get(peer).into_iter().flat_map(|connected| &connected.connections);
-        connections.into_iter().any(|(_, address, _)| address::is_loopback(address))
+        let connections = inner
+            .connected
+            .get(peer)
+            .into_iter()
+            .flat_map(|connected| &connected.connections);
+        connections
+            .into_iter()
+            .any(|(_, address, _)| address::is_loopback(address))
     }
 
     /// The peers with a connection whose remote address matches.
     pub(super) fn connected_at(&self, matches: impl Fn(&Multiaddr) -> bool) -> Vec<PeerId> {
         let inner = self.inner();
         let all = inner.connected.iter();
-        all.filter(|(_, peer)| peer.connections.iter().any(|(_, at, _)| matches(at))).map(|(peer, _)| *peer).collect()
+        all.filter(|(_, peer)| peer.connections.iter().any(|(_, at, _)| matches(at)))
+            .map(|(peer, _)| *peer)
+            .collect()
     }
 
     /// Whether the peer is connected, but not within the local network.
     pub(in super::super) fn is_far(&self, peer: &PeerId) -> bool {
         let is_near = |(_, address, _): &(_, Multiaddr, _)| address::Scope::Local.admits(address);
-        self.inner().connected.get(peer).is_some_and(|connected| !connected.connections.iter().any(is_near))
+        self.inner()
+            .connected
+            .get(peer)
+            .is_some_and(|connected| !connected.connections.iter().any(is_near))
     }
 
     /// The remote address of the latest outbound connection to the peer.
     pub(in super::super) fn dialled(&self, peer: &PeerId) -> Option<Multiaddr> {
         let inner = self.inner();
         let mut connections = inner.connected.get(peer)?.connections.iter().rev();
-        connections.find(|(.., direction)| *direction == Direction::Outbound).map(|(_, address, _)| address.clone())
+        connections
+            .find(|(.., direction)| *direction == Direction::Outbound)
+            .map(|(_, address, _)| address.clone())
     }
 
     /// Whether this node dialled the connection at a public address, without a relay.
     pub(in super::super) fn is_dialled_publicly(&self, peer: &PeerId, id: ConnectionId) -> bool {
         let inner = self.inner();
-        let connections = inner.connected.get(peer).into_iter().flat_map(|connected| &connected.connections);
-        let public = |address| address::is_public(address) && !address::is_relayed(address);
-        connections
+        let connections = inner
+            .connected
+            .get(peer)
             .into_iter()
-            .any(|(other, address, direction)| *other == id && *direction == Direction::Outbound && public(address))
+            .flat_map(|connected| &connected.connections);
+        let public = |address| address::is_public(address) && !address::is_relayed(address);
+        connections.into_iter().any(|(other, address, direction)| {
+            *other == id && *direction == Direction::Outbound && public(address)
+        })
     }
 
     /// The remote address of the latest direct connection to the peer.
     pub(super) fn seen_at(&self, peer: &PeerId) -> Option<Multiaddr> {
         let inner = self.inner();
-        let mut addrs = inner.connected.get(peer)?.connections.iter().map(|(_, address, _)| address);
-        addrs.rfind(|address| !address::is_relayed(address)).cloned()
+        let mut addrs = inner
+            .connected
+            .get(peer)?
+            .connections
+            .iter()
+            .map(|(_, address, _)| address);
+        addrs
+            .rfind(|address| !address::is_relayed(address))
+            .cloned()
     }
 
     pub(super) fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
@@ -167,8 +199,14 @@ impl SwarmState {
     /// The connected peers whose identify message lists the protocol.
     pub(in super::super) fn speaking(&self, protocol: &str) -> Vec<PeerId> {
         let inner = self.inner();
-        let speaks = |connected: &ConnectedPeer| connected.protocols.iter().any(|name| name == protocol);
-        inner.connected.iter().filter(|(_, connected)| speaks(connected)).map(|(peer, _)| *peer).collect()
+        let speaks =
+            |connected: &ConnectedPeer| connected.protocols.iter().any(|name| name == protocol);
+        inner
+            .connected
+            .iter()
+            .filter(|(_, connected)| speaks(connected))
+            .map(|(peer, _)| *peer)
+            .collect()
     }
 
     /// Whether the peer is one of [`SwarmState::speaking`].
@@ -184,7 +222,11 @@ impl SwarmState {
         let info = |(peer, connected): (&PeerId, &ConnectedPeer)| {
             // A direct connection rather than the one through a relay that it began with.
             let direct = |(_, address, _): &&(_, Multiaddr, _)| !address::is_relayed(address);
-            let shown = connected.connections.iter().find(direct).or(connected.connections.first());
+            let shown = connected
+                .connections
+                .iter()
+                .find(direct)
+                .or(connected.connections.first());
             let (_, address, direction) = shown?;
             Some(PeerInfo {
                 peer: *peer,
@@ -199,7 +241,13 @@ impl SwarmState {
         inner.connected.iter().filter_map(info).collect()
     }
 
-    pub(super) fn opened(&self, peer: PeerId, id: ConnectionId, address: Multiaddr, direction: Direction) {
+    pub(super) fn opened(
+        &self,
+        peer: PeerId,
+        id: ConnectionId,
+        address: Multiaddr,
+        direction: Direction,
+    ) {
         let first = {
             let mut inner = self.inner();
             let connected = inner.connected.entry(peer).or_default();
@@ -214,7 +262,9 @@ impl SwarmState {
     pub(super) fn closed(&self, peer: PeerId, id: ConnectionId) {
         let last = {
             let mut inner = self.inner();
-            let Some(connected) = inner.connected.get_mut(&peer) else { return };
+            let Some(connected) = inner.connected.get_mut(&peer) else {
+                return;
+            };
             connected.connections.retain(|(other, ..)| *other != id);
             connected.connections.is_empty() && inner.connected.remove(&peer).is_some()
         };
@@ -231,7 +281,11 @@ impl SwarmState {
 
     /// Stores an identify message, except for its addresses, and reports the event.
     pub(in super::super) fn identified(&self, peer: PeerId, info: &identify::Info) {
-        let protocols = info.protocols.iter().take(MAX_PROTOCOLS).map(ToString::to_string);
+        let protocols = info
+            .protocols
+            .iter()
+            .take(MAX_PROTOCOLS)
+            .map(ToString::to_string);
         let protocols = protocols.filter(|name| name.len() <= MAX_TEXT).collect();
         if let Some(connected) = self.inner().connected.get_mut(&peer) {
             connected.agent_version = Some(info.agent_version.chars().take(MAX_TEXT).collect());
@@ -251,7 +305,10 @@ impl SwarmState {
     /// The addresses to send to other peers, without `/p2p/…`: external ones, then the listen addresses.
     pub(in super::super) fn announce_addrs(&self) -> Vec<Multiaddr> {
         let inner = self.inner();
-        let listen = inner.listen.iter().filter(|address| !inner.external.contains(address));
+        let listen = inner
+            .listen
+            .iter()
+            .filter(|address| !inner.external.contains(address));
         inner.external.iter().chain(listen).cloned().collect()
     }
 
@@ -290,7 +347,11 @@ impl SwarmState {
         let mut inner = self.inner();
         if !inner.listen.contains(&address) && !address::needs_interface(&address) {
             let end = inner.listen.len();
-            let ipv6 = inner.listen.iter().position(address::is_ipv6).filter(|_| !address::is_ipv6(&address));
+            let ipv6 = inner
+                .listen
+                .iter()
+                .position(address::is_ipv6)
+                .filter(|_| !address::is_ipv6(&address));
             inner.listen.insert(ipv6.unwrap_or(end), address);
         }
     }

@@ -19,12 +19,19 @@ fn options() -> NetOptions {
 
 fn saved_peers(store: &MemoryDhtStore) -> Vec<Vec<u8>> {
     let rows = store.load(None, 1000).unwrap().into_iter();
-    rows.map(|(key, _)| key).filter(|key| key[0] == PREFIX).map(|key| key[1..].to_vec()).collect()
+    rows.map(|(key, _)| key)
+        .filter(|key| key[0] == PREFIX)
+        .map(|key| key[1..].to_vec())
+        .collect()
 }
 
 #[tokio::test]
 async fn a_restarted_node_reconnects_to_saved_peers() {
-    let (own, store, others) = (options(), Arc::new(MemoryDhtStore::default()), Arc::new(MemoryDhtStore::default()));
+    let (own, store, others) = (
+        options(),
+        Arc::new(MemoryDhtStore::default()),
+        Arc::new(MemoryDhtStore::default()),
+    );
     let other = Node::with(options(), others.clone()).await;
     let node = Node::with(own.clone(), store.clone()).await;
     node.meet(&other).await;
@@ -44,16 +51,34 @@ async fn a_restarted_node_reconnects_to_saved_peers() {
 #[tokio::test]
 async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
     // Both have one DHT; the profile `server` excludes loopback addresses.
-    let options = || NetOptions { kad_protocol: "/test/kad/1.0.0".into(), ..options() };
+    let options = || NetOptions {
+        kad_protocol: "/test/kad/1.0.0".into(),
+        ..options()
+    };
     let (own, store) = (options(), Arc::new(MemoryDhtStore::default()));
     let start = async |bootstrap| {
-        let (tasks, connectivity) =
-            (Tasks::new(), Connectivity { profile: Profile::Server, bootstrap, ..Default::default() });
-        Node { net: Net::start_with(own.clone(), connectivity, store.clone(), &tasks).await.unwrap(), tasks }
+        let (tasks, connectivity) = (
+            Tasks::new(),
+            Connectivity {
+                profile: Profile::Server,
+                bootstrap,
+                ..Default::default()
+            },
+        );
+        Node {
+            net: Net::start_with(own.clone(), connectivity, store.clone(), &tasks)
+                .await
+                .unwrap(),
+            tasks,
+        }
     };
     let other = Node::with(options(), Arc::new(MemoryDhtStore::default())).await;
     let node = start(vec![other.address()]).await;
-    until(&mut node.net.peers().subscribe(), PeerEvent::Identified(other.id())).await;
+    until(
+        &mut node.net.peers().subscribe(),
+        PeerEvent::Identified(other.id()),
+    )
+    .await;
     assert!(node.tasks.shutdown(Duration::from_secs(30)).await);
     assert_eq!(saved_peers(&store), [other.id().to_bytes()]);
     let again = start(Vec::new()).await;
@@ -76,7 +101,10 @@ async fn connections_to_a_peer_that_has_ended_are_refused() {
 #[tokio::test]
 async fn the_routing_table_refills_after_an_outage() {
     let (mut far, store) = (options(), Arc::new(MemoryDhtStore::default()));
-    let (node, other) = (Node::new().await, Node::with(far.clone(), store.clone()).await);
+    let (node, other) = (
+        Node::new().await,
+        Node::with(far.clone(), store.clone()).await,
+    );
     node.meet(&other).await;
     far.listen = other.net.peers().listen_addrs();
     let mut events = node.net.peers().subscribe();
@@ -84,7 +112,11 @@ async fn the_routing_table_refills_after_an_outage() {
     until(&mut events, PeerEvent::Disconnected(other.id())).await;
     // A failed dial removes the peer from the routing table.
     while node.net.dht().routing_table_size() > 0 {
-        assert!(soon("a dial", node.net.peers().connect_peer(other.id(), vec![])).await.is_err());
+        assert!(
+            soon("a dial", node.net.peers().connect_peer(other.id(), vec![]))
+                .await
+                .is_err()
+        );
     }
     let back = Node::with(far, store).await;
     until(&mut events, PeerEvent::Identified(back.id())).await;
@@ -117,7 +149,9 @@ async fn an_inbound_peer_is_saved_once_its_address_is_verified() {
     patient.limits.idle_timeout = Duration::from_millis(300);
     let (node, other) = (Node::with(patient, store.clone()).await, Node::new().await);
     let mut events = node.net.peers().subscribe();
-    soon("connect", other.net.peers().connect(node.address())).await.unwrap();
+    soon("connect", other.net.peers().connect(node.address()))
+        .await
+        .unwrap();
     until(&mut events, PeerEvent::Identified(other.id())).await;
     // The probe of its listen address.
     until(&mut events, PeerEvent::Identified(other.id())).await;
@@ -137,9 +171,18 @@ async fn idle_connections_are_trimmed_for_new_ones() {
     node.echo(&[ECHO], Class::Bulk, 64);
     let (protected, busy) = (new(64).await, new(64).await);
     node.net.peers().protect(protected.id(), "test");
-    soon("connect", protected.net.peers().connect(node.address())).await.unwrap();
-    busy.net.peers().add_address(node.id(), vec![node.address()]);
-    let (_, mut stream) = soon("open", busy.net.streams().open(node.id(), &[ECHO], Class::Bulk)).await.unwrap();
+    soon("connect", protected.net.peers().connect(node.address()))
+        .await
+        .unwrap();
+    busy.net
+        .peers()
+        .add_address(node.id(), vec![node.address()]);
+    let (_, mut stream) = soon(
+        "open",
+        busy.net.streams().open(node.id(), &[ECHO], Class::Bulk),
+    )
+    .await
+    .unwrap();
     soon("an echo", ask(&mut stream, b"x")).await.unwrap();
     let mut idle = Vec::new();
     for _ in 0..24 {

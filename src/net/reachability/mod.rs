@@ -93,9 +93,14 @@ pub(super) struct Findings {
 impl Findings {
     /// A summary; `external` are the confirmed addresses.
     pub(super) fn summary(&self, is_public: bool, external: &[Multiaddr]) -> Reachability {
-        let direct = external.iter().filter(|address| !address::is_relayed(address));
+        let direct = external
+            .iter()
+            .filter(|address| !address::is_relayed(address));
         let reachable: Vec<_> = direct.cloned().collect();
-        let failed = self.tested.iter().filter(|(address, reached)| !**reached && !reachable.contains(address));
+        let failed = self
+            .tested
+            .iter()
+            .filter(|(address, reached)| !**reached && !reachable.contains(address));
         Reachability {
             is_public,
             unreachable: failed.map(|(address, _)| address.clone()).collect(),
@@ -158,10 +163,9 @@ impl Driver {
             SwarmEvent::Behaviour(BehaviourEvent::AutonatClient(event)) => self.tested(event),
             SwarmEvent::Behaviour(BehaviourEvent::Upnp(event)) => self.mapped(event),
             SwarmEvent::Behaviour(BehaviourEvent::HolePunching(event)) => self.punched(event),
-            SwarmEvent::Behaviour(BehaviourEvent::RelayClient(relay::client::Event::ReservationReqAccepted {
-                relay_peer_id,
-                ..
-            })) => {
+            SwarmEvent::Behaviour(BehaviourEvent::RelayClient(
+                relay::client::Event::ReservationReqAccepted { relay_peer_id, .. },
+            )) => {
                 self.state.findings(|findings| {
                     if !findings.relays.contains(relay_peer_id) {
                         tracing::info!(relay = %relay_peer_id, "others reach this node through a relay");
@@ -169,15 +173,22 @@ impl Driver {
                     }
                 });
             }
-            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
+            SwarmEvent::ListenerClosed {
+                listener_id,
+                reason,
+                ..
+            } => {
                 if let Some(relay) = self.relays.remove(listener_id) {
                     tracing::debug!(%relay, ?reason, "a reservation has ended");
                     swarm.behaviour_mut().streams.relays.remove(&relay);
-                    self.state.findings(|findings| findings.relays.retain(|other| *other != relay));
+                    self.state
+                        .findings(|findings| findings.relays.retain(|other| *other != relay));
                 }
             }
             SwarmEvent::NewListenAddr { address, .. }
-                if self.profile == Profile::Server && address::is_public(address) && !address::is_relayed(address) =>
+                if self.profile == Profile::Server
+                    && address::is_public(address)
+                    && !address::is_relayed(address) =>
             {
                 // A server's public address needs no test: the first node of a network has no peer for it.
                 swarm.add_external_address(address::split(address).0);
@@ -193,10 +204,15 @@ impl Driver {
                 if self.profile != Profile::Server && !address::is_relayed(address) =>
             {
                 self.had_unsolicited_inbound = false;
-                self.state.findings(|findings| findings.had_unsolicited_inbound = false);
+                self.state
+                    .findings(|findings| findings.had_unsolicited_inbound = false);
             }
             SwarmEvent::ConnectionEstablished {
-                endpoint: ConnectedPoint::Listener { local_addr, send_back_addr },
+                endpoint:
+                    ConnectedPoint::Listener {
+                        local_addr,
+                        send_back_addr,
+                    },
                 ..
             } if !self.had_unsolicited_inbound
                 && !address::is_relayed(local_addr)
@@ -204,14 +220,18 @@ impl Driver {
             {
                 self.had_unsolicited_inbound =
                     address::ip(send_back_addr).is_some_and(|ip| !self.book.has_dialled(&ip));
-                self.state.findings(|findings| findings.had_unsolicited_inbound = self.had_unsolicited_inbound);
+                self.state.findings(|findings| {
+                    findings.had_unsolicited_inbound = self.had_unsolicited_inbound
+                });
             }
             SwarmEvent::ConnectionEstablished {
                 connection_id,
                 endpoint: ConnectedPoint::Listener { local_addr, .. },
                 ..
             } if address::is_relayed(local_addr) => drop(self.relayed_in.insert(*connection_id)),
-            SwarmEvent::ConnectionClosed { connection_id, .. } => drop(self.relayed_in.remove(connection_id)),
+            SwarmEvent::ConnectionClosed { connection_id, .. } => {
+                drop(self.relayed_in.remove(connection_id))
+            }
             SwarmEvent::Behaviour(BehaviourEvent::Identify(identify::Event::Received {
                 connection_id,
                 peer_id,
@@ -225,16 +245,29 @@ impl Driver {
 
     /// Dials the public addresses of a peer that has come through a relay, once. Hole punching over TCP fails where that
     /// peer's router lets this node in, but not the reverse: both ends then wait as listeners.
-    fn dial_back(&mut self, swarm: &mut NetSwarm, relayed: ConnectionId, peer: PeerId, listen: &[Multiaddr]) {
-        let direct = |address: &&Multiaddr| address::is_public(address) && !address::is_relayed(address);
-        let tcp = listen.iter().filter(direct).filter(|address| address::is_tcp(address));
+    fn dial_back(
+        &mut self,
+        swarm: &mut NetSwarm,
+        relayed: ConnectionId,
+        peer: PeerId,
+        listen: &[Multiaddr],
+    ) {
+        let direct =
+            |address: &&Multiaddr| address::is_public(address) && !address::is_relayed(address);
+        let tcp = listen
+            .iter()
+            .filter(direct)
+            .filter(|address| address::is_tcp(address));
         let addresses: Vec<_> = tcp.take(MAX_DIALLED_BACK).cloned().collect();
         if addresses.is_empty() {
             return;
         }
         self.relayed_in.remove(&relayed);
         // From another port than the hole punch.
-        let dial = DialOpts::peer_id(peer).addresses(addresses).condition(PeerCondition::Always).allocate_new_port();
+        let dial = DialOpts::peer_id(peer)
+            .addresses(addresses)
+            .condition(PeerCondition::Always)
+            .allocate_new_port();
         if let Err(error) = swarm.dial(dial.build()) {
             tracing::debug!(%peer, %error, "a relayed peer cannot be dialled directly");
         }
@@ -257,7 +290,9 @@ impl Driver {
 
     fn mapped(&self, event: &upnp::Event) {
         let port_mapping = match event {
-            upnp::Event::NewExternalAddr { external_addr, .. } => PortMapping::Open(external_addr.clone()),
+            upnp::Event::NewExternalAddr { external_addr, .. } => {
+                PortMapping::Open(external_addr.clone())
+            }
             upnp::Event::ExpiredExternalAddr { .. } => PortMapping::Unknown,
             // PCP or NAT-PMP may have opened one.
             upnp::Event::GatewayNotFound => {
@@ -270,7 +305,8 @@ impl Driver {
             upnp::Event::NonRoutableGateway => PortMapping::NotPublic,
         };
         tracing::debug!(?port_mapping, "the router has answered");
-        self.state.findings(|findings| findings.port_mapping = port_mapping);
+        self.state
+            .findings(|findings| findings.port_mapping = port_mapping);
     }
 
     fn punched(&self, event: &dcutr::Event) {
@@ -283,7 +319,9 @@ impl Driver {
 
     fn is_reachable(&self) -> bool {
         let external = self.state.external_addrs();
-        external.iter().any(|address| address::is_public(address) && !address::is_relayed(address))
+        external
+            .iter()
+            .any(|address| address::is_public(address) && !address::is_relayed(address))
     }
 
     /// Serves the public DHT while others reach this node.
@@ -318,7 +356,8 @@ impl Driver {
             }
         }
         while let Ok(address) = self.opened.try_recv() {
-            self.state.findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));
+            self.state
+                .findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));
             swarm.behaviour_mut().observed.add(address);
         }
         let now = time::now();
@@ -327,9 +366,14 @@ impl Driver {
         }
         if self.is_reachable() && self.had_unsolicited_inbound {
             let mut reserved = Vec::new();
-            self.state.findings(|findings| reserved.clone_from(&findings.relays));
+            self.state
+                .findings(|findings| reserved.clone_from(&findings.relays));
             // Only granted ones: libp2p-relay 0.22 would still send a request that it has queued.
-            for (listener, _) in self.relays.iter().filter(|(_, relay)| reserved.contains(relay)) {
+            for (listener, _) in self
+                .relays
+                .iter()
+                .filter(|(_, relay)| reserved.contains(relay))
+            {
                 swarm.remove_listener(*listener);
             }
             return;
@@ -338,15 +382,24 @@ impl Driver {
             if self.relays.len() >= MAX_RELAYS {
                 return;
             }
-            let Some(client) = swarm.behaviour().relay_client.as_ref() else { return };
+            let Some(client) = swarm.behaviour().relay_client.as_ref() else {
+                return;
+            };
             if client.is_backed_off(&relay) || self.relays.values().any(|other| *other == relay) {
                 continue;
             }
-            let direct = |address: &Multiaddr| address::is_public(address) && !address::is_relayed(address);
-            let Some(address) = self.state.dialled(&relay).filter(direct) else { continue };
-            let circuit = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
+            let direct =
+                |address: &Multiaddr| address::is_public(address) && !address::is_relayed(address);
+            let Some(address) = self.state.dialled(&relay).filter(direct) else {
+                continue;
+            };
+            let circuit = address
+                .with(Protocol::P2p(relay))
+                .with(Protocol::P2pCircuit);
             let listening = swarm.listen_on(circuit);
-            let Some(client) = swarm.behaviour_mut().relay_client.as_mut() else { return };
+            let Some(client) = swarm.behaviour_mut().relay_client.as_mut() else {
+                return;
+            };
             match listening {
                 Ok(listener) => {
                     client.requested(listener, relay);

@@ -27,7 +27,11 @@ pub(in crate::net) struct Behaviour {
 
 impl Default for Behaviour {
     fn default() -> Self {
-        Behaviour { seen: LruCache::new(MAX_ADDRESSES), queue: VecDeque::new(), waker: None }
+        Behaviour {
+            seen: LruCache::new(MAX_ADDRESSES),
+            queue: VecDeque::new(),
+            waker: None,
+        }
     }
 }
 

@@ -19,8 +19,12 @@ const LIFETIME: u32 = 3600;
 /// The shortest time between two renewals.
 const MIN_RENEWAL: Duration = Duration::from_secs(30);
 /// How long to wait for an answer, each time twice as long.
-const WAITS: [Duration; 4] =
-    [Duration::from_millis(250), Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
+const WAITS: [Duration; 4] = [
+    Duration::from_millis(250),
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+];
 /// After a router did not answer or refused, it is asked again this much later.
 const RETRY: Duration = Duration::from_secs(900);
 /// The interval between looks for new listen addresses.
@@ -52,7 +56,14 @@ fn port_of(address: &Multiaddr) -> Option<(Transport, u16)> {
 /// A PCP request to map a port.
 fn pcp_request(client: Ipv4Addr, nonce: &[u8; 12], transport: Transport, port: u16) -> Vec<u8> {
     let client = client.to_ipv6_mapped().octets();
-    let head = [&[2, 1, 0, 0][..], &LIFETIME.to_be_bytes(), &client, nonce, &[transport as u8, 0, 0, 0]].concat();
+    let head = [
+        &[2, 1, 0, 0][..],
+        &LIFETIME.to_be_bytes(),
+        &client,
+        nonce,
+        &[transport as u8, 0, 0, 0],
+    ]
+    .concat();
     let any = Ipv4Addr::UNSPECIFIED.to_ipv6_mapped().octets();
     [&head[..], &port.to_be_bytes(), &port.to_be_bytes(), &any].concat()
 }
@@ -69,12 +80,22 @@ fn pcp_answer(answer: &[u8], nonce: &[u8; 12]) -> Option<SocketAddr> {
 /// A NAT-PMP request to map a port.
 fn pmp_request(transport: Transport, port: u16) -> Vec<u8> {
     let kind = if transport == Transport::Udp { 1 } else { 2 };
-    [&[0, kind, 0, 0][..], &port.to_be_bytes(), &port.to_be_bytes(), &LIFETIME.to_be_bytes()].concat()
+    [
+        &[0, kind, 0, 0][..],
+        &port.to_be_bytes(),
+        &port.to_be_bytes(),
+        &LIFETIME.to_be_bytes(),
+    ]
+    .concat()
 }
 
 /// The external port in the answer to it.
 fn pmp_port(answer: &[u8], transport: Transport) -> Option<u16> {
-    let kind = if transport == Transport::Udp { 129 } else { 130 };
+    let kind = if transport == Transport::Udp {
+        129
+    } else {
+        130
+    };
     let port = u16::from_be_bytes(answer.get(10..12)?.try_into().ok()?);
     (answer[..4] == [0, kind, 0, 0]).then_some(port)
 }
@@ -86,12 +107,19 @@ fn pmp_address(answer: &[u8]) -> Option<Ipv4Addr> {
 }
 
 /// Sends a request until the router gives the answer that `read` accepts.
-async fn ask<T>(socket: &UdpSocket, request: &[u8], read: impl Fn(&[u8]) -> Option<T>) -> io::Result<T> {
+async fn ask<T>(
+    socket: &UdpSocket,
+    request: &[u8],
+    read: impl Fn(&[u8]) -> Option<T>,
+) -> io::Result<T> {
     let mut buffer = [0; MAX_ANSWER];
     for wait in WAITS {
         socket.send(request).await?;
         match tokio::time::timeout(wait, socket.recv(&mut buffer)).await {
-            Ok(length) => return read(&buffer[..length?]).ok_or_else(|| io::Error::other("the router refuses")),
+            Ok(length) => {
+                return read(&buffer[..length?])
+                    .ok_or_else(|| io::Error::other("the router refuses"));
+            }
             Err(_) => continue,
         }
     }
@@ -105,12 +133,22 @@ fn renewal(answer: &[u8], offset: usize) -> Option<Duration> {
 }
 
 /// Opens a port; returns its external address, and when to renew it.
-async fn open(router: SocketAddr, transport: Transport, port: u16) -> io::Result<(SocketAddr, Duration)> {
+async fn open(
+    router: SocketAddr,
+    transport: Transport,
+    port: u16,
+) -> io::Result<(SocketAddr, Duration)> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     socket.connect(router).await?;
-    let IpAddr::V4(client) = socket.local_addr()?.ip() else { return Err(io::ErrorKind::Unsupported.into()) };
+    let IpAddr::V4(client) = socket.local_addr()?.ip() else {
+        return Err(io::ErrorKind::Unsupported.into());
+    };
     let request = pcp_request(client, &NONCE, transport, port);
-    if let Ok(opened) = ask(&socket, &request, |answer| pcp_answer(answer, &NONCE).zip(renewal(answer, 4))).await {
+    if let Ok(opened) = ask(&socket, &request, |answer| {
+        pcp_answer(answer, &NONCE).zip(renewal(answer, 4))
+    })
+    .await
+    {
         return Ok(opened);
     }
     let read = |answer: &[u8]| pmp_port(answer, transport).zip(renewal(answer, 12));
@@ -130,30 +168,47 @@ fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
 }
 
 /// Keeps the ports of the listen addresses open; sends their external addresses to `opened`, for AutoNAT to test.
-pub(in crate::net) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
+pub(in crate::net) async fn run(
+    listen_addrs: impl Fn() -> Vec<Multiaddr>,
+    opened: mpsc::Sender<Multiaddr>,
+) {
     loop {
         let listen = listen_addrs();
         let mut renewals = Vec::new();
-        if let Some(router) = platform::default_router().await.filter(|ip| ip.is_private() || ip.is_link_local()) {
+        if let Some(router) = platform::default_router()
+            .await
+            .filter(|ip| ip.is_private() || ip.is_link_local())
+        {
             let mut asked = Vec::new();
             for address in &listen {
-                let Some(port) = port_of(address).filter(|port| !asked.contains(port)) else { continue };
+                let Some(port) = port_of(address).filter(|port| !asked.contains(port)) else {
+                    continue;
+                };
                 asked.push(port);
                 match open((router, PORT).into(), port.0, port.1).await {
                     Ok((external, renew)) => {
                         renewals.push(renew);
                         tracing::debug!(%address, %external, "the router has opened a port");
-                        if opened.send(external_address(address, external)).await.is_err() {
+                        if opened
+                            .send(external_address(address, external))
+                            .await
+                            .is_err()
+                        {
                             return;
                         }
                     }
-                    Err(error) => tracing::debug!(%router, %error, "the router opens no port by PCP or NAT-PMP"),
+                    Err(error) => {
+                        tracing::debug!(%router, %error, "the router opens no port by PCP or NAT-PMP")
+                    }
                 }
             }
         }
         // A listener on all interfaces reports them one by one, and they may change.
         let changed = async {
-            while listen_addrs().iter().all(|address| port_of(address).is_none() || listen.contains(address)) {
+            while listen_addrs()
+                .iter()
+                .all(|address| port_of(address).is_none() || listen.contains(address))
+            {
                 tokio::time::sleep(LOOK).await;
             }
         };
@@ -169,7 +224,10 @@ pub(in crate::net) fn fuzz(answer: &[u8]) {
         pmp_port(answer, Transport::Tcp).is_some(),
         pmp_address(answer).is_some(),
     ];
-    assert!(found.iter().filter(|found| **found).count() <= 1, "one answer is of two kinds");
+    assert!(
+        found.iter().filter(|found| **found).count() <= 1,
+        "one answer is of two kinds"
+    );
 }
 
 #[cfg(test)]
@@ -187,16 +245,30 @@ mod tests {
                 let request = &buffer[..length];
                 let answer = match request[..2] {
                     // Only the nonce that has opened a port renews it.
-                    [2, 1] if pcp && *nonce.get_or_insert(request[24..36].to_vec()) == request[24..36] => {
+                    [2, 1]
+                        if pcp
+                            && *nonce.get_or_insert(request[24..36].to_vec())
+                                == request[24..36] =>
+                    {
                         let external = Ipv4Addr::new(198, 18, 0, 9).to_ipv6_mapped().octets();
                         let head = [&[2, 0x81, 0, 0][..], &600u32.to_be_bytes(), &[0; 16]].concat();
-                        [&head[..], &request[24..42], &7001u16.to_be_bytes(), &external].concat()
+                        [
+                            &head[..],
+                            &request[24..42],
+                            &7001u16.to_be_bytes(),
+                            &external,
+                        ]
+                        .concat()
                     }
                     [2, _] => vec![0, 0x81, 0, 1, 0, 0, 0, 0],
                     [0, 0] => vec![0, 128, 0, 0, 0, 0, 0, 1, 198, 18, 0, 8],
-                    [0, kind] => {
-                        [&[0, 128 + kind, 0, 0, 0, 0, 0, 1][..], &request[4..6], &[0x1b, 0x5a], &request[8..]].concat()
-                    }
+                    [0, kind] => [
+                        &[0, 128 + kind, 0, 0, 0, 0, 0, 1][..],
+                        &request[4..6],
+                        &[0x1b, 0x5a],
+                        &request[8..],
+                    ]
+                    .concat(),
                     _ => continue,
                 };
                 socket.send_to(&answer, from).await.unwrap();
@@ -211,22 +283,46 @@ mod tests {
         let (transport, port) = port_of(&listen).unwrap();
         let router = mock(true).await;
         let (external, _) = open(router, transport, port).await.unwrap();
-        assert_eq!(open(router, transport, port).await.unwrap(), (external, Duration::from_secs(300)), "it is renewed");
-        assert_eq!(external_address(&listen, external).to_string(), "/ip4/198.18.0.9/udp/7001/quic-v1");
+        assert_eq!(
+            open(router, transport, port).await.unwrap(),
+            (external, Duration::from_secs(300)),
+            "it is renewed"
+        );
+        assert_eq!(
+            external_address(&listen, external).to_string(),
+            "/ip4/198.18.0.9/udp/7001/quic-v1"
+        );
         assert_eq!(
             open(mock(false).await, Transport::Tcp, 4001).await.unwrap(),
-            ("198.18.0.8:7002".parse().unwrap(), Duration::from_secs(1800))
+            (
+                "198.18.0.8:7002".parse().unwrap(),
+                Duration::from_secs(1800)
+            )
         );
         assert_eq!(port_of(&"/ip4/127.0.0.1/tcp/1".parse().unwrap()), None);
     }
 
     #[test]
     fn damaged_answers_are_refused() {
-        let answer = [&[2, 0x81, 0, 0][..], &[0; 20], &[5; 12], &[6, 0, 0, 0], &[0, 1, 0, 2], &[0; 16]].concat();
+        let answer = [
+            &[2, 0x81, 0, 0][..],
+            &[0; 20],
+            &[5; 12],
+            &[6, 0, 0, 0],
+            &[0, 1, 0, 2],
+            &[0; 16],
+        ]
+        .concat();
         assert!(pcp_answer(&answer, &[5; 12]).is_some() && pcp_answer(&answer, &[6; 12]).is_none());
         for length in 0..answer.len() {
-            assert!(pcp_answer(&answer[..length], &[5; 12]).is_none(), "{length}");
-            let _ = (pmp_port(&answer[..length], Transport::Tcp), pmp_address(&answer[..length]));
+            assert!(
+                pcp_answer(&answer[..length], &[5; 12]).is_none(),
+                "{length}"
+            );
+            let _ = (
+                pmp_port(&answer[..length], Transport::Tcp),
+                pmp_address(&answer[..length]),
+            );
         }
     }
 }

@@ -9,7 +9,10 @@ use std::{
 use libp2p::{
     core::transport::ListenerId,
     relay::client,
-    swarm::{ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm},
+    swarm::{
+        ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm,
+    },
 };
 
 use crate::base::{Multiaddr, PeerId, time};
@@ -37,12 +40,23 @@ pub(in crate::net) struct Behaviour {
 
 impl Behaviour {
     pub(in crate::net) fn new(inner: client::Behaviour) -> Self {
-        Behaviour { inner, reservations: HashMap::new(), backoffs: HashMap::new(), closing: Vec::new() }
+        Behaviour {
+            inner,
+            reservations: HashMap::new(),
+            backoffs: HashMap::new(),
+            closing: Vec::new(),
+        }
     }
 
     /// Records that `listener` asks `relay` for a reservation.
     pub(in crate::net) fn requested(&mut self, listener: ListenerId, relay: PeerId) {
-        self.reservations.insert(listener, Reservation { relay, addresses: HashSet::new() });
+        self.reservations.insert(
+            listener,
+            Reservation {
+                relay,
+                addresses: HashSet::new(),
+            },
+        );
     }
 
     pub(in crate::net) fn back_off(&mut self, relay: PeerId) {
@@ -52,7 +66,9 @@ impl Behaviour {
     }
 
     pub(in crate::net) fn is_backed_off(&self, relay: &PeerId) -> bool {
-        self.backoffs.get(relay).is_some_and(|until| time::now() < *until)
+        self.backoffs
+            .get(relay)
+            .is_some_and(|until| time::now() < *until)
     }
 }
 
@@ -65,7 +81,8 @@ impl NetworkBehaviour for Behaviour {
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match event {
             FromSwarm::NewListenAddr(new) => {
-                if let Some(Reservation { addresses, .. }) = self.reservations.get_mut(&new.listener_id)
+                if let Some(Reservation { addresses, .. }) =
+                    self.reservations.get_mut(&new.listener_id)
                     && addresses.insert(new.addr.clone())
                     && addresses.len() == MAX_ADDRESSES + 1
                 {
@@ -82,7 +99,12 @@ impl NetworkBehaviour for Behaviour {
         self.inner.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         // libp2p-relay 0.22 panics when a reservation is granted or renewed after its listener has closed. The handler's
         // other events are only notices.
         if !self.is_backed_off(&peer) {
@@ -90,7 +112,10 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
         match self.closing.pop() {
             Some(id) => Poll::Ready(ToSwarm::RemoveListener { id }),
             None => self.inner.poll(cx),

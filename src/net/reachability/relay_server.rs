@@ -12,8 +12,8 @@ use libp2p::{
     core::ConnectedPoint,
     relay::{self, Event, Status},
     swarm::{
-        ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
-        behaviour::ConnectionEstablished,
+        ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm, behaviour::ConnectionEstablished,
     },
 };
 
@@ -42,25 +42,36 @@ pub(in crate::net) struct Behaviour {
 impl Behaviour {
     /// A server that is switched off.
     pub(in crate::net) fn new(local: PeerId, config: relay::Config) -> Self {
-        let mut server = Behaviour { inner: relay::Behaviour::new(local, config), actions: VecDeque::new() };
+        let mut server = Behaviour {
+            inner: relay::Behaviour::new(local, config),
+            actions: VecDeque::new(),
+        };
         server.set_enabled(false);
         server
     }
 
     pub(in crate::net) fn set_enabled(&mut self, enabled: bool) {
-        self.inner.set_status(Some(if enabled { Status::Enable } else { Status::Disable }));
+        self.inner.set_status(Some(if enabled {
+            Status::Enable
+        } else {
+            Status::Disable
+        }));
     }
 
     /// Lists a connection again, without a reservation.
     fn restore(&mut self, peer_id: PeerId, connection_id: ConnectionId) {
-        self.inner.on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
-            peer_id,
-            connection_id,
-            // It reads only the ids.
-            endpoint: &ConnectedPoint::Listener { local_addr: Multiaddr::empty(), send_back_addr: Multiaddr::empty() },
-            failed_addresses: &[],
-            other_established: 0,
-        }));
+        self.inner
+            .on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
+                peer_id,
+                connection_id,
+                // It reads only the ids.
+                endpoint: &ConnectedPoint::Listener {
+                    local_addr: Multiaddr::empty(),
+                    send_back_addr: Multiaddr::empty(),
+                },
+                failed_addresses: &[],
+                other_established: 0,
+            }));
     }
 }
 
@@ -76,10 +87,18 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         self.inner.on_connection_handler_event(peer, id, event);
         while let Poll::Ready(action) = self.inner.poll(&mut Context::from_waker(Waker::noop())) {
-            if matches!(action, ToSwarm::GenerateEvent(Event::ReservationTimedOut { .. })) {
+            if matches!(
+                action,
+                ToSwarm::GenerateEvent(Event::ReservationTimedOut { .. })
+            ) {
                 self.restore(peer, id);
             }
             self.actions.push_back(action);
@@ -87,6 +106,8 @@ impl NetworkBehaviour for Behaviour {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
-        self.actions.pop_front().map_or_else(|| self.inner.poll(cx), Poll::Ready)
+        self.actions
+            .pop_front()
+            .map_or_else(|| self.inner.poll(cx), Poll::Ready)
     }
 }

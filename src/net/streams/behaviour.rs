@@ -9,7 +9,10 @@ use std::{
 
 use libp2p::{
     core::{Endpoint, transport::PortUse},
-    swarm::{ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, ToSwarm},
+    swarm::{
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
+        ToSwarm,
+    },
 };
 use tokio::sync::mpsc;
 
@@ -39,14 +42,31 @@ pub(crate) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(super) fn new(shared: Arc<SharedState>, protected: super::ProtectedPeers, per_address: usize) -> Self {
-        Behaviour { shared, fresh: HashMap::new(), protected, relays: HashSet::new(), per_address }
+    pub(super) fn new(
+        shared: Arc<SharedState>,
+        protected: super::ProtectedPeers,
+        per_address: usize,
+    ) -> Self {
+        Behaviour {
+            shared,
+            fresh: HashMap::new(),
+            protected,
+            relays: HashSet::new(),
+            per_address,
+        }
     }
 
     /// The connections to close after `fresh` was opened, when the limit of `connections` is near.
-    pub(crate) fn surplus(&self, fresh: ConnectionId, connections: u32, low_water: Option<u32>) -> Vec<ConnectionId> {
+    pub(crate) fn surplus(
+        &self,
+        fresh: ConnectionId,
+        connections: u32,
+        low_water: Option<u32>,
+    ) -> Vec<ConnectionId> {
         let table = self.shared.table();
-        let staying = table.entries().filter(|(.., conn)| !conn.closing.load(Ordering::Relaxed));
+        let staying = table
+            .entries()
+            .filter(|(.., conn)| !conn.closing.load(Ordering::Relaxed));
         let slots: Vec<_> = staying
             .map(|(peer, id, dialled, conn)| {
                 let (opened, used) = conn.times();
@@ -62,7 +82,12 @@ impl Behaviour {
                 }
             })
             .collect();
-        let surplus = trim::surplus(&slots, fresh, TrimTarget::below(connections, low_water), time::since_boot());
+        let surplus = trim::surplus(
+            &slots,
+            fresh,
+            TrimTarget::below(connections, low_water),
+            time::since_boot(),
+        );
         for (_, id, _, conn) in table.entries() {
             if surplus.contains(&id) {
                 conn.closing.store(true, Ordering::Relaxed);
@@ -73,20 +98,35 @@ impl Behaviour {
 
     /// Whether a connection has no stream, and is not the one for a class of streams.
     pub(crate) fn is_unused(&self, id: ConnectionId) -> bool {
-        let streams =
-            |conn: &Arc<Connection>| conn.outbound.load(Ordering::Relaxed) + conn.inbound.load(Ordering::Relaxed);
-        self.shared.table().without_class(id).is_some_and(|conn| streams(conn) == 0)
+        let streams = |conn: &Arc<Connection>| {
+            conn.outbound.load(Ordering::Relaxed) + conn.inbound.load(Ordering::Relaxed)
+        };
+        self.shared
+            .table()
+            .without_class(id)
+            .is_some_and(|conn| streams(conn) == 0)
     }
 
     /// Whether an IP address has all the inbound connections that it may have.
     fn is_crowded(&self, remote: &Multiaddr) -> bool {
-        let Some(origin) = address::ip(remote).and_then(address::origin) else { return false };
+        let Some(origin) = address::ip(remote).and_then(address::origin) else {
+            return false;
+        };
         let table = self.shared.table();
         let inbound = table.entries().filter(|(_, _, dialled, _)| !dialled);
-        inbound.filter(|(.., conn)| conn.from.and_then(address::origin) == Some(origin)).count() >= self.per_address
+        inbound
+            .filter(|(.., conn)| conn.from.and_then(address::origin) == Some(origin))
+            .count()
+            >= self.per_address
     }
 
-    fn handler(&mut self, id: ConnectionId, peer: PeerId, remote: &Multiaddr, relayed: bool) -> Handler {
+    fn handler(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        relayed: bool,
+    ) -> Handler {
         let (tx, rx) = mpsc::channel(OPEN_QUEUE);
         let conn = Arc::new(Connection::new(tx, remote, relayed));
         self.fresh.insert(id, conn.clone());
@@ -126,15 +166,24 @@ impl NetworkBehaviour for Behaviour {
         match event {
             FromSwarm::ConnectionEstablished(event) => {
                 if let Some(conn) = self.fresh.remove(&event.connection_id) {
-                    conn.keep_alive.store(self.protected.has(&event.peer_id), Ordering::Relaxed);
+                    conn.keep_alive
+                        .store(self.protected.has(&event.peer_id), Ordering::Relaxed);
                     let dialled = event.endpoint.is_dialer();
                     let relayed = conn.relayed;
-                    self.shared.table().insert(event.peer_id, event.connection_id, dialled, relayed, conn);
+                    self.shared.table().insert(
+                        event.peer_id,
+                        event.connection_id,
+                        dialled,
+                        relayed,
+                        conn,
+                    );
                     self.shared.opened.notify_waiters();
                 }
             }
             FromSwarm::ConnectionClosed(event) => {
-                self.shared.table().remove(&event.peer_id, event.connection_id);
+                self.shared
+                    .table()
+                    .remove(&event.peer_id, event.connection_id);
             }
             FromSwarm::DialFailure(event) => {
                 self.fresh.remove(&event.connection_id);

@@ -11,15 +11,21 @@ use libp2p::{
     InboundUpgrade, OutboundUpgrade,
     core::UpgradeInfo,
     swarm::{
-        ConnectionHandler, ConnectionHandlerEvent, ConnectionId, StreamUpgradeError, SubstreamProtocol,
-        handler::{ConnectionEvent, DialUpgradeError, FullyNegotiatedInbound, FullyNegotiatedOutbound},
+        ConnectionHandler, ConnectionHandlerEvent, ConnectionId, StreamUpgradeError,
+        SubstreamProtocol,
+        handler::{
+            ConnectionEvent, DialUpgradeError, FullyNegotiatedInbound, FullyNegotiatedOutbound,
+        },
     },
 };
 use tokio::sync::mpsc;
 
 use super::{
     Inbound, Stream,
-    shared::{AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard, StreamReply},
+    shared::{
+        AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard,
+        StreamReply,
+    },
 };
 use crate::base::PeerId;
 
@@ -49,7 +55,10 @@ impl UpgradeInfo for InboundProtocols {
     type InfoIter = ProtocolNames;
 
     fn protocol_info(&self) -> ProtocolNames {
-        ProtocolNames { accepted: self.0.clone(), next: 0 }
+        ProtocolNames {
+            accepted: self.0.clone(),
+            next: 0,
+        }
     }
 }
 
@@ -104,12 +113,20 @@ impl Handler {
         requests: mpsc::Receiver<HandlerCommand>,
         shared: Arc<SharedState>,
     ) -> Self {
-        Handler { peer, id, conn, requests, shared }
+        Handler {
+            peer,
+            id,
+            conn,
+            requests,
+            shared,
+        }
     }
 
     fn on_inbound(&self, name: &'static str, io: libp2p::Stream) {
         let accepted = self.shared.accepted();
-        let Some(accepted) = accepted.iter().find(|accepted| accepted.name == name) else { return };
+        let Some(accepted) = accepted.iter().find(|accepted| accepted.name == name) else {
+            return;
+        };
         if let Some(class) = accepted.class {
             self.shared.table().accepted(&self.peer, self.id, class);
         }
@@ -118,7 +135,11 @@ impl Handler {
             return;
         };
         let stream = Stream::new(io, guard, self.shared.rate(self.peer, accepted.class));
-        match accepted.queue.try_send(Inbound { peer: self.peer, protocol: name, stream }) {
+        match accepted.queue.try_send(Inbound {
+            peer: self.peer,
+            protocol: name,
+            stream,
+        }) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {
                 self.shared.refused.inc();
@@ -138,7 +159,8 @@ impl ConnectionHandler for Handler {
     type OutboundOpenInfo = StreamReply;
 
     fn listen_protocol(&self) -> SubstreamProtocol<InboundProtocols> {
-        SubstreamProtocol::new(InboundProtocols(self.shared.accepted()), ()).with_timeout(self.shared.timeout)
+        SubstreamProtocol::new(InboundProtocols(self.shared.accepted()), ())
+            .with_timeout(self.shared.timeout)
     }
 
     fn connection_keep_alive(&self) -> bool {
@@ -153,9 +175,11 @@ impl ConnectionHandler for Handler {
             match self.requests.poll_recv(cx) {
                 Poll::Ready(Some(HandlerCommand::Open(_, reply))) if reply.is_closed() => {}
                 Poll::Ready(Some(HandlerCommand::Open(names, reply))) => {
-                    let protocol =
-                        SubstreamProtocol::new(OutboundProtocols(names), reply).with_timeout(self.shared.timeout);
-                    return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
+                    let protocol = SubstreamProtocol::new(OutboundProtocols(names), reply)
+                        .with_timeout(self.shared.timeout);
+                    return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest {
+                        protocol,
+                    });
                 }
                 Poll::Ready(Some(HandlerCommand::Refresh)) => {}
                 Poll::Ready(None) | Poll::Pending => return Poll::Pending,
@@ -172,10 +196,16 @@ impl ConnectionHandler for Handler {
         event: ConnectionEvent<'_, InboundProtocols, OutboundProtocols, (), StreamReply>,
     ) {
         match event {
-            ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound { protocol: (name, io), .. }) => {
+            ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound {
+                protocol: (name, io),
+                ..
+            }) => {
                 self.on_inbound(name, io);
             }
-            ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound { protocol, info }) => {
+            ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound {
+                protocol,
+                info,
+            }) => {
                 // When the caller has gone the stream is dropped, which resets it.
                 let _ = info.send(Ok(protocol));
             }

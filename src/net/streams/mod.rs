@@ -55,7 +55,10 @@ pub(super) struct ProtectedPeers {
 
 impl ProtectedPeers {
     pub(super) fn has(&self, peer: &PeerId) -> bool {
-        self.tags.lock().unwrap_or_else(PoisonError::into_inner).contains_key(peer)
+        self.tags
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains_key(peer)
     }
 
     /// Adds a tag; true when it is the peer's first.
@@ -69,7 +72,9 @@ impl ProtectedPeers {
     /// Removes a tag; true when it was the peer's last.
     fn remove(&self, peer: &PeerId, tag: &str) -> bool {
         let mut tags = self.tags.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(of_peer) = tags.get_mut(peer) else { return false };
+        let Some(of_peer) = tags.get_mut(peer) else {
+            return false;
+        };
         of_peer.remove(tag);
         of_peer.is_empty() && tags.remove(peer).is_some()
     }
@@ -107,9 +112,20 @@ impl Streams {
     ) -> (Self, Behaviour) {
         let shared = Arc::new(SharedState::new(max_inbound, timeout, connectivity.rates));
         let protected = ProtectedPeers::default();
-        let per_address = connectivity.connections_per_address.unwrap_or(Connectivity::PER_ADDRESS);
+        let per_address = connectivity
+            .connections_per_address
+            .unwrap_or(Connectivity::PER_ADDRESS);
         let behaviour = Behaviour::new(shared.clone(), protected.clone(), per_address as usize);
-        (Streams { shared, protected, dial_locks: Arc::default(), backoffs: Arc::default(), dialer }, behaviour)
+        (
+            Streams {
+                shared,
+                protected,
+                dial_locks: Arc::default(),
+                backoffs: Arc::default(),
+                dialer,
+            },
+            behaviour,
+        )
     }
 
     /// Changes how many bytes a second bulk streams carry.
@@ -162,18 +178,27 @@ impl Streams {
     ) -> Result<(&'static str, Stream), NetError> {
         let (tx, rx) = oneshot::channel();
         let asked = async {
-            conn.requests.send(HandlerCommand::Open(protocols.to_vec(), tx)).await.ok()?;
+            conn.requests
+                .send(HandlerCommand::Open(protocols.to_vec(), tx))
+                .await
+                .ok()?;
             rx.await.ok()
         };
         // The handler limits the negotiation; this timeout covers the wait in its queue.
         let limit = self.shared.timeout * 2;
         match tokio::time::timeout(limit, asked).await {
-            Ok(Some(Ok((name, io)))) => {
-                Ok((name, Stream::new(io, StreamGuard::outbound(conn), self.shared.rate(peer, class))))
-            }
-            Ok(Some(Err(OpenError::Unsupported))) => {
-                Err(NetError::Unsupported { peer, protocols: protocols.join(", ") })
-            }
+            Ok(Some(Ok((name, io)))) => Ok((
+                name,
+                Stream::new(
+                    io,
+                    StreamGuard::outbound(conn),
+                    self.shared.rate(peer, class),
+                ),
+            )),
+            Ok(Some(Err(OpenError::Unsupported))) => Err(NetError::Unsupported {
+                peer,
+                protocols: protocols.join(", "),
+            }),
             Ok(Some(Err(OpenError::Io(reason)))) => {
                 tracing::debug!(%peer, reason, "opening a stream failed");
                 Err(NetError::Closed { peer })
@@ -182,15 +207,23 @@ impl Streams {
                 tokio::task::yield_now().await;
                 Err(NetError::Closed { peer })
             }
-            Ok(Some(Err(OpenError::Timeout))) => {
-                Err(NetError::Timeout { what: "opening a stream", limit: self.shared.timeout })
-            }
-            Err(_) => Err(NetError::Timeout { what: "opening a stream", limit }),
+            Ok(Some(Err(OpenError::Timeout))) => Err(NetError::Timeout {
+                what: "opening a stream",
+                limit: self.shared.timeout,
+            }),
+            Err(_) => Err(NetError::Timeout {
+                what: "opening a stream",
+                limit,
+            }),
         }
     }
 
     /// The connection for a stream of `class`; dials when there is none.
-    async fn connection(&self, peer: PeerId, class: Option<Class>) -> Result<Arc<Connection>, NetError> {
+    async fn connection(
+        &self,
+        peer: PeerId,
+        class: Option<Class>,
+    ) -> Result<Arc<Connection>, NetError> {
         if let Pick::Use(conn) = self.pick(&peer, class) {
             return Ok(conn);
         }
@@ -206,7 +239,9 @@ impl Streams {
             Pick::Dial => self.dialer.dial_known(peer, false).await,
             Pick::DialOr(conn) if self.is_backing_off(&peer) => return Ok(conn),
             Pick::DialOr(conn) => {
-                match tokio::time::timeout(SECOND_DIAL_TIMEOUT, self.dialer.dial_known(peer, true)).await {
+                match tokio::time::timeout(SECOND_DIAL_TIMEOUT, self.dialer.dial_known(peer, true))
+                    .await
+                {
                     Ok(Ok(())) => Ok(()),
                     failed => {
                         tracing::debug!(%peer, ?class, ?failed, "no second connection; sharing the first");
@@ -255,7 +290,10 @@ impl Streams {
     }
 
     fn dial_lock(&self, peer: PeerId, class: Option<Class>) -> Arc<AsyncMutex<()>> {
-        let mut dial_locks = self.dial_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dial_locks = self
+            .dial_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(dial_lock) = dial_locks.get(&(peer, class)).and_then(Weak::upgrade) {
             return dial_lock;
         }
@@ -267,7 +305,12 @@ impl Streams {
 
     /// Accepts streams of `protocols` from now on, on all connections. The queue holds `bound` streams; further ones
     /// are reset. Dropping the receiver stops accepting; accepting a protocol again replaces its former receiver.
-    pub fn accept(&self, protocols: &[&'static str], class: Class, bound: usize) -> mpsc::Receiver<Inbound> {
+    pub fn accept(
+        &self,
+        protocols: &[&'static str],
+        class: Class,
+        bound: usize,
+    ) -> mpsc::Receiver<Inbound> {
         self.accept_on(protocols, Some(class), bound)
     }
 
@@ -279,8 +322,16 @@ impl Streams {
         bound: usize,
     ) -> mpsc::Receiver<Inbound> {
         let (queue, receiver) = mpsc::channel(bound.max(1));
-        self.shared
-            .accept(protocols.iter().map(|name| AcceptedProtocol { name, class, queue: queue.clone() }).collect());
+        self.shared.accept(
+            protocols
+                .iter()
+                .map(|name| AcceptedProtocol {
+                    name,
+                    class,
+                    queue: queue.clone(),
+                })
+                .collect(),
+        );
         receiver
     }
 
@@ -292,7 +343,12 @@ impl Streams {
 
     /// The accepted protocols.
     pub(super) fn accepted(&self) -> Vec<&'static str> {
-        self.shared.accepted().iter().filter(|a| !a.queue.is_closed()).map(|a| a.name).collect()
+        self.shared
+            .accepted()
+            .iter()
+            .filter(|a| !a.queue.is_closed())
+            .map(|a| a.name)
+            .collect()
     }
 
     /// The classes of the connections to a peer, oldest first; `None` for one without a class.
@@ -308,7 +364,10 @@ impl Streams {
 
     /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its class.
     pub(crate) fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
-        self.shared.table().latest(peer, class).is_some_and(|(_, latest)| !stream.guard.is_on(latest))
+        self.shared
+            .table()
+            .latest(peer, class)
+            .is_some_and(|(_, latest)| !stream.guard.is_on(latest))
     }
 
     /// The open connections and streams.
@@ -351,8 +410,15 @@ impl Streams {
 
     /// The peers that are protected with this tag.
     pub(super) fn tagged(&self, tag: &str) -> Vec<PeerId> {
-        let tags = self.protected.tags.lock().unwrap_or_else(PoisonError::into_inner);
-        tags.iter().filter(|(_, tags)| tags.contains(tag)).map(|(peer, _)| *peer).collect()
+        let tags = self
+            .protected
+            .tags
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        tags.iter()
+            .filter(|(_, tags)| tags.contains(tag))
+            .map(|(peer, _)| *peer)
+            .collect()
     }
 
     fn set_keep_alive(&self, peer: &PeerId, keep: bool) {

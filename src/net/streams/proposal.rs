@@ -25,7 +25,13 @@ const RAW_PROPOSAL: &[u8] = b"\x13/multistream/1.0.0\n\x05/raw\n";
 pub(in crate::net) fn proposal(protocol: &str) -> Vec<u8> {
     let mut length = unsigned_varint::encode::usize_buffer();
     let length = unsigned_varint::encode::usize(protocol.len() + 1, &mut length);
-    [b"\x13/multistream/1.0.0\n", length, protocol.as_bytes(), b"\n"].concat()
+    [
+        b"\x13/multistream/1.0.0\n",
+        length,
+        protocol.as_bytes(),
+        b"\n",
+    ]
+    .concat()
 }
 
 impl Streams {
@@ -45,7 +51,12 @@ impl Streams {
     }
 
     /// As [`Streams::propose`], but it never dials and tries once.
-    pub(crate) async fn try_propose(&self, peer: PeerId, protocol: &'static str, class: Class) -> Option<Stream> {
+    pub(crate) async fn try_propose(
+        &self,
+        peer: PeerId,
+        protocol: &'static str,
+        class: Class,
+    ) -> Option<Stream> {
         match self.pick(&peer, Some(class)) {
             Pick::Use(conn) if !conn.relayed => {
                 let (_, stream) = self.open_at(peer, &conn, &[RAW], Some(class)).await.ok()?;
@@ -66,7 +77,9 @@ impl Stream {
 
     /// Waits until the peer has accepted the protocol of [`Streams::propose`]; returns at once if it already has.
     pub(crate) async fn confirm(&mut self) -> io::Result<()> {
-        let Some(protocol) = self.proposed else { return Ok(()) };
+        let Some(protocol) = self.proposed else {
+            return Ok(());
+        };
         self.io.flush().await?;
         // Byte by byte, because a refusal is shorter.
         for expected in proposal(protocol) {
@@ -88,19 +101,36 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for RawStreams<M> {
     type Substream = Substream<M::Substream>;
     type Error = M::Error;
 
-    fn poll_inbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
-        self.0.poll_inbound_unpin(cx).map_ok(|io| Substream { io, unused: false, answer: &[] })
+    fn poll_inbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self::Substream, M::Error>> {
+        self.0.poll_inbound_unpin(cx).map_ok(|io| Substream {
+            io,
+            unused: false,
+            answer: &[],
+        })
     }
 
-    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
-        self.0.poll_outbound_unpin(cx).map_ok(|io| Substream { io, unused: true, answer: &[] })
+    fn poll_outbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self::Substream, M::Error>> {
+        self.0.poll_outbound_unpin(cx).map_ok(|io| Substream {
+            io,
+            unused: true,
+            answer: &[],
+        })
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), M::Error>> {
         self.0.poll_close_unpin(cx)
     }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, M::Error>> {
+    fn poll(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<StreamMuxerEvent, M::Error>> {
         self.0.poll_unpin(cx)
     }
 }
@@ -115,7 +145,11 @@ pub(in crate::net) struct Substream<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Substream<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         if self.answer.is_empty() {
             return Pin::new(&mut self.io).poll_read(cx, out);
         }
@@ -124,7 +158,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Substream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Substream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if std::mem::take(&mut self.unused) && bytes == RAW_PROPOSAL {
             self.answer = RAW_PROPOSAL;
             return Poll::Ready(Ok(bytes.len()));

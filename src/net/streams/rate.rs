@@ -48,30 +48,68 @@ struct PeerPaces {
 }
 
 impl Rates {
-    pub(super) fn new(RateLimits { upload, download, peer_upload, peer_download }: RateLimits) -> Self {
-        let peers = PeerPaces { rates: [peer_upload, peer_download], paces: HashMap::new() };
-        Rates { all: Arc::new([upload, download].map(Pace::new)), peers: Mutex::new(peers) }
+    pub(super) fn new(
+        RateLimits {
+            upload,
+            download,
+            peer_upload,
+            peer_download,
+        }: RateLimits,
+    ) -> Self {
+        let peers = PeerPaces {
+            rates: [peer_upload, peer_download],
+            paces: HashMap::new(),
+        };
+        Rates {
+            all: Arc::new([upload, download].map(Pace::new)),
+            peers: Mutex::new(peers),
+        }
     }
 
     /// Changes the limits, also of streams that are open.
-    pub(super) fn set(&self, RateLimits { upload, download, peer_upload, peer_download }: RateLimits) {
-        let set = |paces: &Paces, rates: [u64; 2]| paces.iter().zip(rates).for_each(|(pace, rate)| pace.set_rate(rate));
+    pub(super) fn set(
+        &self,
+        RateLimits {
+            upload,
+            download,
+            peer_upload,
+            peer_download,
+        }: RateLimits,
+    ) {
+        let set = |paces: &Paces, rates: [u64; 2]| {
+            paces
+                .iter()
+                .zip(rates)
+                .for_each(|(pace, rate)| pace.set_rate(rate))
+        };
         set(&self.all, [upload, download]);
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         peers.rates = [peer_upload, peer_download];
-        peers.paces.values().filter_map(Weak::upgrade).for_each(|paces| set(&paces, peers.rates));
+        peers
+            .paces
+            .values()
+            .filter_map(Weak::upgrade)
+            .for_each(|paces| set(&paces, peers.rates));
     }
 
     /// The limits for a new stream of a peer.
     pub(super) fn stream(&self, peer: PeerId) -> Box<StreamRate> {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
-        let paces = peers.paces.get(&peer).and_then(Weak::upgrade).unwrap_or_else(|| {
-            peers.paces.retain(|_, paces| paces.strong_count() > 0);
-            let paces = Arc::new(peers.rates.map(Pace::new));
-            peers.paces.insert(peer, Arc::downgrade(&paces));
-            paces
-        });
-        Box::new(StreamRate { all: self.all.clone(), peer: paces, waits: [None, None] })
+        let paces = peers
+            .paces
+            .get(&peer)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                peers.paces.retain(|_, paces| paces.strong_count() > 0);
+                let paces = Arc::new(peers.rates.map(Pace::new));
+                peers.paces.insert(peer, Arc::downgrade(&paces));
+                paces
+            });
+        Box::new(StreamRate {
+            all: self.all.clone(),
+            peer: paces,
+            waits: [None, None],
+        })
     }
 }
 
@@ -107,7 +145,9 @@ impl StreamRate {
 
     /// The paces with a limit.
     fn limits(&self, way: Way) -> impl Iterator<Item = &Pace> {
-        [&self.all[way as usize], &self.peer[way as usize]].into_iter().filter(|pace| pace.is_limited())
+        [&self.all[way as usize], &self.peer[way as usize]]
+            .into_iter()
+            .filter(|pace| pace.is_limited())
     }
 
     pub(super) fn is_limited(&self, way: Way) -> bool {
@@ -128,12 +168,15 @@ impl StreamRate {
             if free_at <= now {
                 return Poll::Ready(PIECE);
             }
-            self.waits[way as usize] = Some(Box::pin(tokio::time::sleep((free_at - now).min(LONGEST_WAIT))));
+            self.waits[way as usize] = Some(Box::pin(tokio::time::sleep(
+                (free_at - now).min(LONGEST_WAIT),
+            )));
         }
     }
 
     /// Counts bytes that have passed.
     pub(super) fn pass(&self, way: Way, bytes: usize) {
-        self.limits(way).for_each(|pace| pace.pass(bytes, time::now()));
+        self.limits(way)
+            .for_each(|pace| pace.pass(bytes, time::now()));
     }
 }

@@ -69,7 +69,11 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(requests: mpsc::Sender<HandlerCommand>, remote: &Multiaddr, relayed: bool) -> Self {
+    pub(super) fn new(
+        requests: mpsc::Sender<HandlerCommand>,
+        remote: &Multiaddr,
+        relayed: bool,
+    ) -> Self {
         let now = now_ms();
         Connection {
             requests,
@@ -87,7 +91,10 @@ impl Connection {
 
     /// When it was opened, and when it was last used.
     pub(super) fn times(&self) -> (Duration, Duration) {
-        (Duration::from_millis(self.opened_ms), Duration::from_millis(self.used_ms.load(Ordering::Relaxed)))
+        (
+            Duration::from_millis(self.opened_ms),
+            Duration::from_millis(self.used_ms.load(Ordering::Relaxed)),
+        )
     }
 }
 
@@ -144,14 +151,22 @@ impl SharedState {
 
     /// The accepted protocols.
     pub(super) fn accepted(&self) -> Arc<[AcceptedProtocol]> {
-        self.accepted.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.accepted
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Adds accepted protocols, replaces former receivers of the same ones, and wakes all connection handlers.
     pub(super) fn accept(&self, more: Vec<AcceptedProtocol>) {
         {
-            let mut accepted = self.accepted.write().unwrap_or_else(PoisonError::into_inner);
-            let kept = accepted.iter().filter(|old| !old.queue.is_closed() && !more.iter().any(|n| n.name == old.name));
+            let mut accepted = self
+                .accepted
+                .write()
+                .unwrap_or_else(PoisonError::into_inner);
+            let kept = accepted
+                .iter()
+                .filter(|old| !old.queue.is_closed() && !more.iter().any(|n| n.name == old.name));
             *accepted = kept.cloned().chain(more.iter().cloned()).collect();
         }
         self.refresh_all();
@@ -159,8 +174,15 @@ impl SharedState {
 
     /// Removes protocols whose receiver was dropped.
     pub(super) fn remove_closed(&self) {
-        let mut accepted = self.accepted.write().unwrap_or_else(PoisonError::into_inner);
-        *accepted = accepted.iter().filter(|old| !old.queue.is_closed()).cloned().collect();
+        let mut accepted = self
+            .accepted
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        *accepted = accepted
+            .iter()
+            .filter(|old| !old.queue.is_closed())
+            .cloned()
+            .collect();
     }
 
     /// Wakes all connection handlers.
@@ -187,14 +209,20 @@ impl StreamGuard {
             return None;
         }
         conn.used_ms.store(now_ms(), Ordering::Relaxed);
-        Some(StreamGuard { conn: conn.clone(), inbound: true })
+        Some(StreamGuard {
+            conn: conn.clone(),
+            inbound: true,
+        })
     }
 
     /// A guard for an outbound stream.
     pub(super) fn outbound(conn: &Arc<Connection>) -> Self {
         conn.outbound.fetch_add(1, Ordering::Relaxed);
         conn.used_ms.store(now_ms(), Ordering::Relaxed);
-        StreamGuard { conn: conn.clone(), inbound: false }
+        StreamGuard {
+            conn: conn.clone(),
+            inbound: false,
+        }
     }
 
     pub(super) fn is_on(&self, conn: &Arc<Connection>) -> bool {
@@ -204,7 +232,11 @@ impl StreamGuard {
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        let open = if self.inbound { &self.conn.inbound } else { &self.conn.outbound };
+        let open = if self.inbound {
+            &self.conn.inbound
+        } else {
+            &self.conn.outbound
+        };
         open.fetch_sub(1, Ordering::Relaxed);
         self.conn.used_ms.store(now_ms(), Ordering::Relaxed);
     }

@@ -35,8 +35,17 @@ pub struct Stream {
 }
 
 impl Stream {
-    pub(super) fn new(io: libp2p::Stream, guard: StreamGuard, rate: Option<Box<StreamRate>>) -> Self {
-        Stream { io, guard, rate, proposed: None }
+    pub(super) fn new(
+        io: libp2p::Stream,
+        guard: StreamGuard,
+        rate: Option<Box<StreamRate>>,
+    ) -> Self {
+        Stream {
+            io,
+            guard,
+            rate,
+            proposed: None,
+        }
     }
 
     /// Exempts the stream from the limits of bandwidth.
@@ -58,7 +67,9 @@ impl Stream {
 impl Stream {
     /// Waits until the limits let bytes pass; returns how many at most.
     fn poll_rate(&mut self, way: Way, cx: &mut Context<'_>) -> Poll<usize> {
-        self.rate.as_mut().map_or(Poll::Ready(usize::MAX), |rate| rate.poll_ready(way, cx))
+        self.rate
+            .as_mut()
+            .map_or(Poll::Ready(usize::MAX), |rate| rate.poll_ready(way, cx))
     }
 
     fn is_limited(&self, way: Way) -> bool {
@@ -74,7 +85,11 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let most = ready!(self.poll_rate(Way::Download, cx)).min(buf.len());
         let done = Pin::new(&mut self.io).poll_read(cx, &mut buf[..most]);
         self.passed(Way::Download, done)
@@ -96,7 +111,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let most = ready!(self.poll_rate(Way::Upload, cx)).min(buf.len());
         let done = Pin::new(&mut self.io).poll_write(cx, &buf[..most]);
         self.passed(Way::Upload, done)

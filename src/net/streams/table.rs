@@ -39,14 +39,23 @@ pub(super) struct ConnectionTable<K, C> {
 
 impl<K, C> Default for ConnectionTable<K, C> {
     fn default() -> Self {
-        ConnectionTable { peers: HashMap::new() }
+        ConnectionTable {
+            peers: HashMap::new(),
+        }
     }
 }
 
 impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
     /// Adds a connection; `dialled` means that this node opened it, `relayed` that it runs through a relay.
     pub(super) fn insert(&mut self, peer: PeerId, id: K, dialled: bool, relayed: bool, conn: C) {
-        let entry = Entry { id, class: None, dialled, relayed, seen_inbound: false, conn };
+        let entry = Entry {
+            id,
+            class: None,
+            dialled,
+            relayed,
+            seen_inbound: false,
+            conn,
+        };
         self.peers.entry(peer).or_default().push(entry);
     }
 
@@ -62,7 +71,11 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
 
     /// Records an inbound stream of `class`.
     pub(super) fn accepted(&mut self, peer: &PeerId, id: K, class: Class) {
-        let Some(entry) = self.peers.get_mut(peer).and_then(|all| all.iter_mut().find(|entry| entry.id == id)) else {
+        let Some(entry) = self
+            .peers
+            .get_mut(peer)
+            .and_then(|all| all.iter_mut().find(|entry| entry.id == id))
+        else {
             return;
         };
         if entry.class.is_none() || (!entry.dialled && !entry.seen_inbound) {
@@ -74,10 +87,14 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
     /// Selects the connection for a new stream of `class` and assigns the class to it; `None` takes any connection and
     /// assigns none. Prefers the latest connection: older ones may be dead without having timed out.
     pub(super) fn pick(&mut self, peer: &PeerId, class: Option<Class>) -> Pick<C> {
-        let Some(entries) = self.peers.get_mut(peer) else { return Pick::Dial };
+        let Some(entries) = self.peers.get_mut(peer) else {
+            return Pick::Dial;
+        };
         if entries.iter().all(|entry| entry.relayed) {
             // No class: what a relay passes on is limited anyway.
-            return entries.last().map_or(Pick::Dial, |entry| Pick::Use(entry.conn.clone()));
+            return entries
+                .last()
+                .map_or(Pick::Dial, |entry| Pick::Use(entry.conn.clone()));
         }
         let direct = |entry: &&Entry<K, C>| !entry.relayed;
         let Some(class) = class else {
@@ -92,35 +109,63 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
                 .max_by_key(|e| rank(e))
                 .map_or(Pick::Dial, |entry| Pick::Use(entry.conn.clone()));
         };
-        if let Some(entry) = entries.iter().rev().filter(direct).find(|entry| entry.class == Some(class)) {
+        if let Some(entry) = entries
+            .iter()
+            .rev()
+            .filter(direct)
+            .find(|entry| entry.class == Some(class))
+        {
             return Pick::Use(entry.conn.clone());
         }
-        if let Some(entry) = entries.iter_mut().rev().find(|entry| !entry.relayed && entry.class.is_none()) {
+        if let Some(entry) = entries
+            .iter_mut()
+            .rev()
+            .find(|entry| !entry.relayed && entry.class.is_none())
+        {
             entry.class = Some(class);
             return Pick::Use(entry.conn.clone());
         }
-        entries.iter().rfind(direct).map_or(Pick::Dial, |entry| Pick::DialOr(entry.conn.clone()))
+        entries
+            .iter()
+            .rfind(direct)
+            .map_or(Pick::Dial, |entry| Pick::DialOr(entry.conn.clone()))
     }
 
     /// The latest direct connection that has `class`, which [`ConnectionTable::pick`] selects.
     pub(super) fn latest(&self, peer: &PeerId, class: Class) -> Option<(K, &C)> {
-        let entry = self.peers.get(peer)?.iter().rfind(|entry| !entry.relayed && entry.class == Some(class))?;
+        let entry = self
+            .peers
+            .get(peer)?
+            .iter()
+            .rfind(|entry| !entry.relayed && entry.class == Some(class))?;
         Some((entry.id, &entry.conn))
     }
 
     /// A connection, unless it has a class.
     pub(super) fn without_class(&self, id: K) -> Option<&C> {
-        self.peers.values().flatten().find(|entry| entry.id == id && entry.class.is_none()).map(|entry| &entry.conn)
+        self.peers
+            .values()
+            .flatten()
+            .find(|entry| entry.id == id && entry.class.is_none())
+            .map(|entry| &entry.conn)
     }
 
     /// The connections to a peer.
     pub(super) fn of(&self, peer: &PeerId) -> impl Iterator<Item = &C> {
-        self.peers.get(peer).into_iter().flatten().map(|entry| &entry.conn)
+        self.peers
+            .get(peer)
+            .into_iter()
+            .flatten()
+            .map(|entry| &entry.conn)
     }
 
     /// All connections with their peers and ids, and whether this node opened them.
     pub(super) fn entries(&self) -> impl Iterator<Item = (&PeerId, K, bool, &C)> {
-        self.peers.iter().flat_map(|(peer, entries)| entries.iter().map(move |e| (peer, e.id, e.dialled, &e.conn)))
+        self.peers.iter().flat_map(|(peer, entries)| {
+            entries
+                .iter()
+                .map(move |e| (peer, e.id, e.dialled, &e.conn))
+        })
     }
 
     /// All connections.
@@ -130,7 +175,12 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
 
     /// The classes of the connections to a peer, oldest first.
     pub(super) fn classes(&self, peer: &PeerId) -> Vec<Option<Class>> {
-        self.peers.get(peer).into_iter().flatten().map(|entry| entry.class).collect()
+        self.peers
+            .get(peer)
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.class)
+            .collect()
     }
 }
 
@@ -173,10 +223,16 @@ mod tests {
     fn a_relayed_connection_is_used_only_without_a_direct_one() {
         let (mut table, p) = (ConnectionTable::default(), peer());
         table.insert(p, 1, true, true, 1);
-        assert_eq!((table.pick(&p, Some(Class::Control)), table.pick(&p, None)), (Pick::Use(1), Pick::Use(1)));
+        assert_eq!(
+            (table.pick(&p, Some(Class::Control)), table.pick(&p, None)),
+            (Pick::Use(1), Pick::Use(1))
+        );
         table.insert(p, 2, false, false, 2);
         table.insert(p, 3, true, true, 3);
-        assert_eq!((table.pick(&p, Some(Class::Bulk)), table.pick(&p, None)), (Pick::Use(2), Pick::Use(2)));
+        assert_eq!(
+            (table.pick(&p, Some(Class::Bulk)), table.pick(&p, None)),
+            (Pick::Use(2), Pick::Use(2))
+        );
         assert_eq!(table.pick(&p, Some(Class::Control)), Pick::DialOr(2));
     }
 
@@ -193,7 +249,11 @@ mod tests {
 
     #[test]
     fn both_sides_agree_when_opening_different_classes_concurrently() {
-        let (mut dialer, mut listener, p) = (ConnectionTable::default(), ConnectionTable::default(), peer());
+        let (mut dialer, mut listener, p) = (
+            ConnectionTable::default(),
+            ConnectionTable::default(),
+            peer(),
+        );
         dialer.insert(p, 1, true, false, 1);
         listener.insert(p, 1, false, false, 1);
         assert_eq!(dialer.pick(&p, Some(Class::Control)), Pick::Use(1));

@@ -39,7 +39,11 @@ impl TrimTarget {
         let connections = connections as usize;
         let spare = (connections / 32).max(2).min(connections / 2);
         let inbound = (connections - connections / 8).saturating_sub(spare);
-        TrimTarget { all: connections - spare, inbound, low: low_water.map_or(usize::MAX, |low| low as usize) }
+        TrimTarget {
+            all: connections - spare,
+            inbound,
+            low: low_water.map_or(usize::MAX, |low| low as usize),
+        }
     }
 }
 
@@ -50,8 +54,14 @@ pub(super) fn surplus<K: Copy + Eq>(
     target: TrimTarget,
     now: Duration,
 ) -> Vec<K> {
-    let inbound = connections.iter().filter(|connection| !connection.dialled).count();
-    let (mut inbound, mut all) = (inbound.saturating_sub(target.inbound), connections.len().saturating_sub(target.all));
+    let inbound = connections
+        .iter()
+        .filter(|connection| !connection.dialled)
+        .count();
+    let (mut inbound, mut all) = (
+        inbound.saturating_sub(target.inbound),
+        connections.len().saturating_sub(target.all),
+    );
     if (inbound, all) == (0, 0) {
         return Vec::new();
     }
@@ -71,13 +81,19 @@ pub(super) fn surplus<K: Copy + Eq>(
             connection.used,
         )
     };
-    let mut candidates: Vec<_> =
-        connections.iter().filter(|connection| !connection.protected && connection.id != fresh).collect();
+    let mut candidates: Vec<_> = connections
+        .iter()
+        .filter(|connection| !connection.protected && connection.id != fresh)
+        .collect();
     candidates.sort_by_key(value);
     let mut closed = Vec::new();
     for connection in candidates {
         // When only inbound ones exceed their target, closing outbound ones does not help.
-        let needed = if connection.dialled { all > inbound } else { all + inbound > 0 };
+        let needed = if connection.dialled {
+            all > inbound
+        } else {
+            all + inbound > 0
+        };
         let idle = !connection.ours && !connection.theirs && !in_grace(connection);
         if !(needed || idle && connections.len() - closed.len() > target.low) {
             continue;
@@ -97,11 +113,24 @@ mod tests {
         let at = Duration::from_secs(u64::from(id));
         let (protected, dialled, ours, theirs) = Default::default();
         let from = Some(IpAddr::from([10, 0, 0, id as u8]));
-        TrimCandidate { id, protected, dialled, ours, theirs, from, opened: at, used: at }
+        TrimCandidate {
+            id,
+            protected,
+            dialled,
+            ours,
+            theirs,
+            from,
+            opened: at,
+            used: at,
+        }
     }
 
     fn target(all: usize, inbound: usize) -> TrimTarget {
-        TrimTarget { all, inbound, low: usize::MAX }
+        TrimTarget {
+            all,
+            inbound,
+            low: usize::MAX,
+        }
     }
 
     fn later() -> Duration {
@@ -127,7 +156,9 @@ mod tests {
         connections[2].theirs = true;
         connections[3].from = None;
         connections[4].from = connections[5].from;
-        let order = |connections: &[TrimCandidate<u32>], left| surplus(connections, 7, target(left, left), later());
+        let order = |connections: &[TrimCandidate<u32>], left| {
+            surplus(connections, 7, target(left, left), later())
+        };
         // Addresses with more connections first, then the least recently used.
         assert_eq!(order(&connections, 7), [4]);
         assert_eq!(order(&connections, 0), [4, 5, 6, 3, 2, 1]);
@@ -138,11 +169,25 @@ mod tests {
     #[test]
     fn a_trim_goes_on_to_the_low_water_mark_with_idle_connections_only() {
         let mut connections: Vec<_> = (0..8).map(connection).collect();
-        let trimmed =
-            |connections: &[_], all, low| surplus(connections, 7, TrimTarget { all, inbound: 8, low }, later());
+        let trimmed = |connections: &[_], all, low| {
+            surplus(
+                connections,
+                7,
+                TrimTarget {
+                    all,
+                    inbound: 8,
+                    low,
+                },
+                later(),
+            )
+        };
         assert_eq!(trimmed(&connections, 8, 4), [0; 0]);
         assert_eq!(trimmed(&connections, 7, 4), [0, 1, 2, 3]);
-        (connections[0].ours, connections[1].theirs, connections[2].opened) = (true, true, later());
+        (
+            connections[0].ours,
+            connections[1].theirs,
+            connections[2].opened,
+        ) = (true, true, later());
         assert_eq!(trimmed(&connections, 7, 1), [3, 4, 5, 6]);
     }
 

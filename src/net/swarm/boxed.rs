@@ -10,8 +10,9 @@ use std::{
 use libp2p::{
     core::Endpoint,
     swarm::{
-        ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour,
-        SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm, handler::ConnectionEvent,
+        ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm,
+        NetworkBehaviour, SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        handler::ConnectionEvent,
     },
 };
 
@@ -49,7 +50,9 @@ impl<B: NetworkBehaviour> NetworkBehaviour for BoxedHandlers<B> {
         self.0.handle_pending_inbound_connection(id, local, remote)
     }
 
-    crate::net::swarm::forward::forward_connections!(|this, _| this.0, |handler| Handler(Box::new(handler)));
+    crate::net::swarm::forward::forward_connections!(|this, _| this.0, |handler| Handler(
+        Box::new(handler)
+    ));
 
     fn handle_pending_outbound_connection(
         &mut self,
@@ -58,14 +61,20 @@ impl<B: NetworkBehaviour> NetworkBehaviour for BoxedHandlers<B> {
         addresses: &[Multiaddr],
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
-        self.0.handle_pending_outbound_connection(id, peer, addresses, role)
+        self.0
+            .handle_pending_outbound_connection(id, peer, addresses, role)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         self.0.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         self.0.on_connection_handler_event(peer, id, event);
     }
 
@@ -96,7 +105,8 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<ConnectionHandlerEvent<H::OutboundProtocol, H::OutboundOpenInfo, H::ToBehaviour>> {
+    ) -> Poll<ConnectionHandlerEvent<H::OutboundProtocol, H::OutboundOpenInfo, H::ToBehaviour>>
+    {
         self.0.poll(cx)
     }
 
@@ -110,7 +120,13 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
 
     fn on_connection_event(
         &mut self,
-        event: ConnectionEvent<'_, H::InboundProtocol, H::OutboundProtocol, H::InboundOpenInfo, H::OutboundOpenInfo>,
+        event: ConnectionEvent<
+            '_,
+            H::InboundProtocol,
+            H::OutboundProtocol,
+            H::InboundOpenInfo,
+            H::OutboundOpenInfo,
+        >,
     ) {
         self.0.on_connection_event(event);
     }

@@ -11,8 +11,9 @@ use libp2p::{
     core::{ConnectedPoint, Endpoint, transport::PortUse},
     identify,
     swarm::{
-        ConnectionDenied, ConnectionHandler, ConnectionId, ExternalAddresses, FromSwarm, ListenAddresses,
-        NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        ConnectionDenied, ConnectionHandler, ConnectionId, ExternalAddresses, FromSwarm,
+        ListenAddresses, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
+        THandlerOutEvent, ToSwarm,
     },
 };
 
@@ -64,14 +65,31 @@ pub(in crate::net) struct Behaviour {
 impl Behaviour {
     pub(in crate::net) fn new(config: identify::Config, profile: Profile) -> Self {
         let (listening, external, connections) = Default::default();
-        Behaviour { inner: identify::Behaviour::new(config), profile, listening, external, connections }
+        Behaviour {
+            inner: identify::Behaviour::new(config),
+            profile,
+            listening,
+            external,
+            connections,
+        }
     }
 
     /// As many addresses as fit: confirmed ones first, then direct ones by their reach, then relayed ones.
     fn advertised(&self, peer: Distance) -> HashSet<Multiaddr> {
         let mut listening: Vec<_> = self.listening.iter().collect();
-        listening.sort_by_cached_key(|own| (address::is_relayed(own), Reverse(Distance::of_own(own)), own.len(), *own));
-        let all = self.external.iter().chain(listening).filter(|address| Distance::of_own(address) >= peer);
+        listening.sort_by_cached_key(|own| {
+            (
+                address::is_relayed(own),
+                Reverse(Distance::of_own(own)),
+                own.len(),
+                *own,
+            )
+        });
+        let all = self
+            .external
+            .iter()
+            .chain(listening)
+            .filter(|address| Distance::of_own(address) >= peer);
         let fitting = all.scan(ADDRESS_BYTES, |free, address| {
             // With the tag and the length of its field.
             *free = free.checked_sub(address.len() + 3)?;
@@ -90,7 +108,11 @@ impl Behaviour {
 
 /// The address of a peer that has dialled this node; through a relay, it is that of the circuit.
 fn of_dialler<'a>(local: &'a Multiaddr, remote: &'a Multiaddr) -> &'a Multiaddr {
-    if address::is_relayed(local) { local } else { remote }
+    if address::is_relayed(local) {
+        local
+    } else {
+        remote
+    }
 }
 
 impl NetworkBehaviour for Behaviour {
@@ -104,7 +126,9 @@ impl NetworkBehaviour for Behaviour {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        let handler = self.inner.handle_established_inbound_connection(id, peer, local, remote)?;
+        let handler = self
+            .inner
+            .handle_established_inbound_connection(id, peer, local, remote)?;
         Ok(self.restrict(handler, of_dialler(local, remote)))
     }
 
@@ -116,7 +140,9 @@ impl NetworkBehaviour for Behaviour {
         role: Endpoint,
         port_use: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        let handler = self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)?;
+        let handler = self
+            .inner
+            .handle_established_outbound_connection(id, peer, remote, role, port_use)?;
         Ok(self.restrict(handler, remote))
     }
 
@@ -127,17 +153,28 @@ impl NetworkBehaviour for Behaviour {
             FromSwarm::ConnectionEstablished(event) => {
                 let remote = match event.endpoint {
                     ConnectedPoint::Dialer { address, .. } => address,
-                    ConnectedPoint::Listener { local_addr, send_back_addr } => of_dialler(local_addr, send_back_addr),
+                    ConnectedPoint::Listener {
+                        local_addr,
+                        send_back_addr,
+                    } => of_dialler(local_addr, send_back_addr),
                 };
-                self.connections.insert(event.connection_id, Distance::of_peer(remote, self.profile));
+                self.connections
+                    .insert(event.connection_id, Distance::of_peer(remote, self.profile));
             }
-            FromSwarm::ConnectionClosed(event) => drop(self.connections.remove(&event.connection_id)),
+            FromSwarm::ConnectionClosed(event) => {
+                drop(self.connections.remove(&event.connection_id))
+            }
             _ => {}
         }
         self.inner.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         self.inner.on_connection_handler_event(peer, id, event);
     }
 
@@ -149,7 +186,12 @@ impl NetworkBehaviour for Behaviour {
             ..
         } = &mut event
         {
-            *addresses = self.advertised(self.connections.get(id).copied().unwrap_or(Distance::Internet));
+            *addresses = self.advertised(
+                self.connections
+                    .get(id)
+                    .copied()
+                    .unwrap_or(Distance::Internet),
+            );
         }
         Poll::Ready(event)
     }
@@ -164,7 +206,12 @@ mod tests {
 
     #[test]
     fn a_peer_learns_the_addresses_that_it_can_dial() {
-        let own = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.1/tcp/1", "/ip4/11.18.0.1/tcp/1", "/dns4/node.example/tcp/1"];
+        let own = [
+            "/ip4/127.0.0.1/tcp/1",
+            "/ip4/10.0.0.1/tcp/1",
+            "/ip4/11.18.0.1/tcp/1",
+            "/dns4/node.example/tcp/1",
+        ];
         let own = own.map(|text| text.parse::<Multiaddr>().unwrap());
         let circuit = format!("/ip4/10.0.0.9/tcp/1/p2p/{}/p2p-circuit", PeerId::random());
         for (remote, profile, hidden) in [
@@ -178,10 +225,17 @@ mod tests {
             let config = identify::Config::new(String::new(), Keypair::generate_ed25519().public());
             let mut behaviour = Behaviour::new(config, profile);
             for addr in &own {
-                behaviour.on_swarm_event(FromSwarm::ExternalAddrConfirmed(ExternalAddrConfirmed { addr }));
+                behaviour.on_swarm_event(FromSwarm::ExternalAddrConfirmed(ExternalAddrConfirmed {
+                    addr,
+                }));
             }
-            let advertised = behaviour.advertised(Distance::of_peer(&remote.parse().unwrap(), profile));
-            assert_eq!(advertised, own[hidden..].iter().cloned().collect(), "{remote}");
+            let advertised =
+                behaviour.advertised(Distance::of_peer(&remote.parse().unwrap(), profile));
+            assert_eq!(
+                advertised,
+                own[hidden..].iter().cloned().collect(),
+                "{remote}"
+            );
         }
     }
 }

@@ -74,7 +74,8 @@ pub(super) fn build(
         .with_agent_version(options.agent_version.clone())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
-    let (transport, relay_client) = transport::build(options, connectivity, book, tunnels, bandwidth)?;
+    let (transport, relay_client) =
+        transport::build(options, connectivity, book, tunnels, bandwidth)?;
     let profile = connectivity.profile;
     let serves = matches!(profile, Profile::Public | Profile::Server);
     let behaviour = Behaviour {
@@ -85,13 +86,23 @@ pub(super) fn build(
         gossip,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),
-        autonat_client: profile.is_public().then(autonat_client::Behaviour::default).into(),
+        autonat_client: profile
+            .is_public()
+            .then(autonat_client::Behaviour::default)
+            .into(),
         // A server's ports need no router.
-        upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
+        upnp: (profile.is_public() && profile != Profile::Server)
+            .then(upnp::tokio::Behaviour::default)
+            .into(),
         relay_client: relay_client.map(relay_client::Behaviour::new).into(),
         // `reachability` switches it on.
-        relay_server: serves.then(|| relay_server::Behaviour::new(local, relay_server::config())).into(),
-        hole_punching: profile.is_public().then(|| dcutr::Behaviour::new(local)).into(),
+        relay_server: serves
+            .then(|| relay_server::Behaviour::new(local, relay_server::config()))
+            .into(),
+        hole_punching: profile
+            .is_public()
+            .then(|| dcutr::Behaviour::new(local))
+            .into(),
         streams,
     };
     let tasks = tasks.clone();
@@ -101,5 +112,10 @@ pub(super) fn build(
     .with_idle_connection_timeout(limits.idle_timeout)
     .with_max_negotiating_inbound_streams(limits.inbound_streams_per_connection)
     .with_per_connection_event_buffer_size(64);
-    Ok(Swarm::new(transport, BoxedHandlers(behaviour), local, config))
+    Ok(Swarm::new(
+        transport,
+        BoxedHandlers(behaviour),
+        local,
+        config,
+    ))
 }

@@ -7,7 +7,10 @@ use std::{
 
 use libp2p::{
     ping,
-    swarm::{ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm},
+    swarm::{
+        ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm,
+    },
 };
 
 use super::super::streams::ProtectedPeers;
@@ -30,12 +33,24 @@ pub(in crate::net) struct Behaviour {
 
 impl Behaviour {
     pub(in crate::net) fn new(protected: ProtectedPeers) -> Self {
-        Behaviour { results: ping::Behaviour::default(), protected, connections: 0 }
+        Behaviour {
+            results: ping::Behaviour::default(),
+            protected,
+            connections: 0,
+        }
     }
 
     fn configured_for(&self, peer: &PeerId) -> ping::Behaviour {
-        let interval = if self.connections < FEW || self.protected.has(peer) { OFTEN } else { SELDOM };
-        ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(TIMEOUT))
+        let interval = if self.connections < FEW || self.protected.has(peer) {
+            OFTEN
+        } else {
+            SELDOM
+        };
+        ping::Behaviour::new(
+            ping::Config::new()
+                .with_interval(interval)
+                .with_timeout(TIMEOUT),
+        )
     }
 }
 
@@ -53,7 +68,12 @@ impl NetworkBehaviour for Behaviour {
         }
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, result: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        result: THandlerOutEvent<Self>,
+    ) {
         self.results.on_connection_handler_event(peer, id, result);
     }
 

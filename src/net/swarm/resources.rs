@@ -18,9 +18,17 @@ impl Net {
     pub fn resources(&self) -> Vec<Resource> {
         let (connections, known) = &self.inner.limits;
         let usage = self.inner.streams.usage();
-        let of = |name, used: usize, limit| Resource { name, used: used as u64, limit };
+        let of = |name, used: usize, limit| Resource {
+            name,
+            used: used as u64,
+            limit,
+        };
         vec![
-            of("connections", usage.connections, Some(u64::from(*connections))),
+            of(
+                "connections",
+                usage.connections,
+                Some(u64::from(*connections)),
+            ),
             of("inbound-streams", usage.inbound, None),
             of("outbound-streams", usage.outbound, None),
             of("known-peers", self.inner.peers.known(), Some(*known as u64)),

@@ -24,16 +24,43 @@ impl Outsider {
         let key = Keypair::generate_ed25519();
         let id = key.public().to_peer_id();
         let transport = tcp::tokio::Transport::default().upgrade(Version::V1);
-        let transport = transport.authenticate(noise::Config::new(&key).unwrap()).multiplex(yamux::Config::default());
-        config.mesh_outbound_min(0).mesh_n_low(0).mesh_n(0).mesh_n_high(0).history_length(30).history_gossip(30);
-        let mut gossip = Behaviour::new(MessageAuthenticity::Signed(key), config.build().unwrap()).unwrap();
+        let transport = transport
+            .authenticate(noise::Config::new(&key).unwrap())
+            .multiplex(yamux::Config::default());
+        config
+            .mesh_outbound_min(0)
+            .mesh_n_low(0)
+            .mesh_n(0)
+            .mesh_n_high(0)
+            .history_length(30)
+            .history_gossip(30);
+        let mut gossip =
+            Behaviour::new(MessageAuthenticity::Signed(key), config.build().unwrap()).unwrap();
         gossip.subscribe(&IdentTopic::new(TOPIC)).unwrap();
-        let mut peer = Outsider(Swarm::new(transport.boxed(), gossip, id, Config::with_tokio_executor()));
-        peer.0.listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap()).unwrap();
-        let SwarmEvent::NewListenAddr { address, .. } = peer.0.select_next_some().await else { panic!("no address") };
+        let mut peer = Outsider(Swarm::new(
+            transport.boxed(),
+            gossip,
+            id,
+            Config::with_tokio_executor(),
+        ));
+        peer.0
+            .listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap())
+            .unwrap();
+        let SwarmEvent::NewListenAddr { address, .. } = peer.0.select_next_some().await else {
+            panic!("no address")
+        };
         for node in neighbours {
-            peer.during(node.net.peers().connect(address.clone().with_p2p(id).unwrap())).await.unwrap();
-            peer.during(eventually(async || node.net.gossip().subscribers(TOPIC).await.contains(&id))).await;
+            peer.during(
+                node.net
+                    .peers()
+                    .connect(address.clone().with_p2p(id).unwrap()),
+            )
+            .await
+            .unwrap();
+            peer.during(eventually(async || {
+                node.net.gossip().subscribers(TOPIC).await.contains(&id)
+            }))
+            .await;
         }
         peer
     }
@@ -47,7 +74,10 @@ impl Outsider {
 
     /// Waits until a subscribed neighbour has tried to add it to its mesh, and was refused.
     async fn refuse(&mut self, node: &Node) {
-        self.during(eventually(async || metric(node, "mesh_peer_churn_events") > 0)).await;
+        self.during(eventually(async || {
+            metric(node, "mesh_peer_churn_events") > 0
+        }))
+        .await;
     }
 }
 
@@ -60,15 +90,23 @@ async fn eventually(holds: impl AsyncFn() -> bool) {
 
 fn metric(node: &Node, counter: &str) -> usize {
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &node.net.metrics().lock().unwrap()).unwrap();
+    prometheus_client::encoding::text::encode(&mut text, &node.net.metrics().lock().unwrap())
+        .unwrap();
     let name = format!("gossipsub_{counter}_total{{");
     let lines = text.lines().filter(|line| line.contains(&name));
-    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum()
+    lines
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap())
+        .sum()
 }
 
 async fn publish(author: &Node, messages: usize, bytes: usize) {
     for _ in 0..messages {
-        author.net.gossip().publish(TOPIC, vec![0; bytes]).await.unwrap();
+        author
+            .net
+            .gossip()
+            .publish(TOPIC, vec![0; bytes])
+            .await
+            .unwrap();
     }
 }
 
@@ -87,7 +125,11 @@ async fn subscriber() -> (Node, mpsc::Receiver<Incoming>) {
 async fn author_beside(node: &Node) -> Node {
     let author = Node::new().await;
     author.meet(node).await;
-    soon("the subscription", eventually(async || !author.net.gossip().subscribers(TOPIC).await.is_empty())).await;
+    soon(
+        "the subscription",
+        eventually(async || !author.net.gossip().subscribers(TOPIC).await.is_empty()),
+    )
+    .await;
     author
 }
 
@@ -108,7 +150,12 @@ async fn announcements_of_a_busy_topic_fit_the_default_limit_of_other_peers() {
     let mut outsider = Outsider::new(&mut ConfigBuilder::default(), &[&node]).await;
     outsider.refuse(&node).await;
     publish(&author, MANY, 1).await;
-    let is_message = |event| std::future::ready(matches!(event, SwarmEvent::Behaviour(Event::Message { .. })));
+    let is_message = |event| {
+        std::future::ready(matches!(
+            event,
+            SwarmEvent::Behaviour(Event::Message { .. })
+        ))
+    };
     tokio::select! {
         _ = soon("an announced message", outsider.0.any(is_message)) => {}
         () = accept(&mut reader, usize::MAX) => {}
@@ -127,10 +174,16 @@ async fn long_announcements_of_other_peers_are_followed() {
 #[tokio::test]
 async fn an_unanswered_request_expires_and_is_repeated() {
     let ((node, _reader), author) = (subscriber().await, Node::new().await);
-    let mut silent = Outsider::new(ConfigBuilder::default().gossip_retransimission(0), &[&node, &author]).await;
+    let mut silent = Outsider::new(
+        ConfigBuilder::default().gossip_retransimission(0),
+        &[&node, &author],
+    )
+    .await;
     silent.refuse(&node).await;
     publish(&author, 1, 1).await;
-    silent.during(eventually(async || metric(&node, "topic_iwant_msgs") > 1)).await;
+    silent
+        .during(eventually(async || metric(&node, "topic_iwant_msgs") > 1))
+        .await;
 }
 
 #[tokio::test]
@@ -141,8 +194,16 @@ async fn messages_of_other_topics_are_not_cached() {
     // The first message ends the subscription, unless the periodic cleanup has.
     drop(reader);
     for sent in 1..=10 {
-        outsider.0.behaviour_mut().publish(IdentTopic::new(TOPIC), [0]).unwrap();
-        soon("the message", eventually(async || metric(&node, "topic_msg_recv_counts_unfiltered") == sent)).await;
+        outsider
+            .0
+            .behaviour_mut()
+            .publish(IdentTopic::new(TOPIC), [0])
+            .unwrap();
+        soon(
+            "the message",
+            eventually(async || metric(&node, "topic_msg_recv_counts_unfiltered") == sent),
+        )
+        .await;
     }
     assert!(metric(&node, "topic_msg_recv_counts") <= 1);
 }
@@ -150,14 +211,25 @@ async fn messages_of_other_topics_are_not_cached() {
 #[tokio::test]
 async fn messages_arrive_behind_oversized_ones() {
     let (node, mut reader) = subscriber().await;
-    let mut outsider = Outsider::new(ConfigBuilder::default().max_transmit_size(4 << 20), &[&node]).await;
+    let mut outsider = Outsider::new(
+        ConfigBuilder::default().max_transmit_size(4 << 20),
+        &[&node],
+    )
+    .await;
     outsider.refuse(&node).await;
     // More often than libp2p opens a stream again.
     for round in 0..6 {
         for bytes in [node.net.gossip().limit + (100 << 10), 1] {
-            outsider.0.behaviour_mut().publish(IdentTopic::new(TOPIC), vec![round; bytes]).unwrap();
+            outsider
+                .0
+                .behaviour_mut()
+                .publish(IdentTopic::new(TOPIC), vec![round; bytes])
+                .unwrap();
         }
-        assert_eq!(outsider.during(reader.recv()).await.unwrap().data, vec![round]);
+        assert_eq!(
+            outsider.during(reader.recv()).await.unwrap().data,
+            vec![round]
+        );
     }
 }
 
@@ -165,8 +237,20 @@ async fn messages_arrive_behind_oversized_ones() {
 async fn a_stream_is_read_on_after_a_malformed_frame() {
     let (node, peer) = (Node::new().await, Node::new().await);
     peer.meet(&node).await;
-    let (_, mut stream) = peer.net.streams().open(node.id(), &["/meshsub/1.1.0"], Class::Bulk).await.unwrap();
+    let (_, mut stream) = peer
+        .net
+        .streams()
+        .open(node.id(), &["/meshsub/1.1.0"], Class::Bulk)
+        .await
+        .unwrap();
     let (malformed, subscription) = (b"\x02\xff\xff", b"\x0a\x0a\x08\x08\x01\x12\x04news");
-    stream.write_all(&[&malformed[..], subscription].concat()).await.unwrap();
-    soon("the subscription", eventually(async || node.net.gossip().subscribers(TOPIC).await == [peer.id()])).await;
+    stream
+        .write_all(&[&malformed[..], subscription].concat())
+        .await
+        .unwrap();
+    soon(
+        "the subscription",
+        eventually(async || node.net.gossip().subscribers(TOPIC).await == [peer.id()]),
+    )
+    .await;
 }

@@ -34,18 +34,29 @@ pub(super) struct Node {
 impl Node {
     pub(super) async fn with(options: NetOptions, records: Arc<dyn DhtStore>) -> Node {
         let tasks = Tasks::new();
-        let net = soon("start", Net::start(options, records, &tasks)).await.unwrap();
+        let net = soon("start", Net::start(options, records, &tasks))
+            .await
+            .unwrap();
         Node { net, tasks }
     }
 
     pub(super) async fn connected(options: NetOptions, connectivity: Connectivity) -> Node {
         let (tasks, records) = (Tasks::new(), Arc::new(MemoryDhtStore::default()));
-        let net = soon("start", Net::start_with(options, connectivity, records, &tasks)).await.unwrap();
+        let net = soon(
+            "start",
+            Net::start_with(options, connectivity, records, &tasks),
+        )
+        .await
+        .unwrap();
         Node { net, tasks }
     }
 
     pub(super) async fn new() -> Node {
-        Self::with(NetOptions::new(Keypair::generate_ed25519()), Arc::new(MemoryDhtStore::default())).await
+        Self::with(
+            NetOptions::new(Keypair::generate_ed25519()),
+            Arc::new(MemoryDhtStore::default()),
+        )
+        .await
     }
 
     pub(super) fn id(&self) -> PeerId {
@@ -53,13 +64,18 @@ impl Node {
     }
 
     pub(super) fn address(&self) -> Multiaddr {
-        self.net.peers().listen_addrs()[0].clone().with_p2p(self.id()).unwrap()
+        self.net.peers().listen_addrs()[0]
+            .clone()
+            .with_p2p(self.id())
+            .unwrap()
     }
 
     /// Connects, and waits until both nodes have received the other's identify message.
     pub(super) async fn meet(&self, other: &Node) {
         let (mut mine, mut theirs) = (self.net.peers().subscribe(), other.net.peers().subscribe());
-        soon("connect", self.net.peers().connect(other.address())).await.unwrap();
+        soon("connect", self.net.peers().connect(other.address()))
+            .await
+            .unwrap();
         until(&mut mine, PeerEvent::Identified(other.id())).await;
         until(&mut theirs, PeerEvent::Identified(self.id())).await;
     }
@@ -86,8 +102,14 @@ impl Drop for Node {
     }
 }
 
-pub(super) async fn until(events: &mut tokio::sync::broadcast::Receiver<PeerEvent>, event: PeerEvent) {
-    soon("an event", async { while events.recv().await.unwrap() != event {} }).await;
+pub(super) async fn until(
+    events: &mut tokio::sync::broadcast::Receiver<PeerEvent>,
+    event: PeerEvent,
+) {
+    soon("an event", async {
+        while events.recv().await.unwrap() != event {}
+    })
+    .await;
 }
 
 pub(super) async fn ask(stream: &mut Stream, bytes: &[u8]) -> std::io::Result<Vec<u8>> {
@@ -104,10 +126,20 @@ async fn peers_connect_identify_and_disconnect() {
     a.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
     let info = &b.net.peers().connected()[0];
-    assert_eq!((info.peer, info.direction, info.connections), (a.id(), Direction::Inbound, 1));
-    assert_eq!(info.agent_version.as_deref(), Some(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(
+        (info.peer, info.direction, info.connections),
+        (a.id(), Direction::Inbound, 1)
+    );
+    assert_eq!(
+        info.agent_version.as_deref(),
+        Some(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION")))
+    );
     for protocol in a.net.peers().protocols() {
-        assert!(info.protocols.contains(&protocol), "{protocol} is not in {:?}", info.protocols);
+        assert!(
+            info.protocols.contains(&protocol),
+            "{protocol} is not in {:?}",
+            info.protocols
+        );
     }
     assert!(info.protocols.contains(&ECHO.to_owned()));
     let info = &a.net.peers().connected()[0];
@@ -122,40 +154,73 @@ async fn peers_connect_identify_and_disconnect() {
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
     assert!(!b.net.peers().is_connected(&a.id()));
     // The addresses of the identify message suffice to reconnect.
-    soon("reconnect", b.net.peers().connect_peer(a.id(), vec![])).await.unwrap();
+    soon("reconnect", b.net.peers().connect_peer(a.id(), vec![]))
+        .await
+        .unwrap();
     let text = {
         let registry = a.net.metrics();
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry.lock().unwrap()).unwrap();
         text
     };
-    assert!(text.contains("libp2p_swarm_connections_established") && text.contains("streams_refused"), "{text}");
+    assert!(
+        text.contains("libp2p_swarm_connections_established") && text.contains("streams_refused"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
 async fn wrong_and_unreachable_addresses_return_specific_errors() {
     let (a, b, c) = (Node::new().await, Node::new().await, Node::new().await);
     let bare = b.net.peers().listen_addrs()[0].clone();
-    assert_eq!(soon("connect", a.net.peers().connect(bare.clone())).await.unwrap(), b.id());
-    let wrong = c.net.peers().connect(bare.clone().with_p2p(a.id()).unwrap());
+    assert_eq!(
+        soon("connect", a.net.peers().connect(bare.clone()))
+            .await
+            .unwrap(),
+        b.id()
+    );
+    let wrong = c
+        .net
+        .peers()
+        .connect(bare.clone().with_p2p(a.id()).unwrap());
     match soon("connect", wrong).await {
-        Err(NetError::WrongPeer { expected, obtained, address }) => {
+        Err(NetError::WrongPeer {
+            expected,
+            obtained,
+            address,
+        }) => {
             assert_eq!((expected, *obtained, address), (a.id(), b.id(), bare));
         }
         other => panic!("{other:?}"),
     }
-    let dead = c.net.peers().connect("/ip4/127.0.0.1/tcp/1".parse().unwrap());
+    let dead = c
+        .net
+        .peers()
+        .connect("/ip4/127.0.0.1/tcp/1".parse().unwrap());
     let error = soon("connect", dead).await.unwrap_err();
     assert!(error.to_string().contains("refused"), "{error}");
-    assert!(matches!(c.net.peers().connect(c.address()).await, Err(NetError::OwnAddress)));
-    let useless = c.net.peers().connect("/ip4/127.0.0.1/udp/5".parse().unwrap());
+    assert!(matches!(
+        c.net.peers().connect(c.address()).await,
+        Err(NetError::OwnAddress)
+    ));
+    let useless = c
+        .net
+        .peers()
+        .connect("/ip4/127.0.0.1/udp/5".parse().unwrap());
     assert!(matches!(useless.await, Err(NetError::BadAddress { .. })));
     let unknown = PeerId::random();
-    let error = soon("connect", c.net.peers().connect_peer(unknown, vec![])).await.unwrap_err();
-    assert!(matches!(error, NetError::NoAddress { peer } if peer == unknown), "{error:?}");
+    let error = soon("connect", c.net.peers().connect_peer(unknown, vec![]))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(error, NetError::NoAddress { peer } if peer == unknown),
+        "{error:?}"
+    );
     // A public address named by another peer is not dialled.
     let public = vec!["/ip4/203.0.113.1/tcp/4001".parse().unwrap()];
-    let error = soon("connect", c.net.peers().connect_peer(unknown, public)).await.unwrap_err();
+    let error = soon("connect", c.net.peers().connect_peer(unknown, public))
+        .await
+        .unwrap_err();
     assert!(matches!(error, NetError::NoAddress { .. }), "{error:?}");
 }
 
@@ -165,7 +230,10 @@ async fn a_listen_port_in_use_is_an_error() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen = a.net.peers().listen_addrs();
     let taken = Net::start(options, Arc::new(MemoryDhtStore::default()), &a.tasks).await;
-    assert!(matches!(taken.map(drop), Err(NetError::Listen { in_use: true, .. })));
+    assert!(matches!(
+        taken.map(drop),
+        Err(NetError::Listen { in_use: true, .. })
+    ));
 }
 
 #[tokio::test]
@@ -178,20 +246,33 @@ async fn one_port_serves_ipv4_and_ipv6() {
         options.listen = listen.iter().map(|text| text.parse().unwrap()).collect();
         Node::with(options, Arc::new(MemoryDhtStore::default()))
     };
-    for transport in [|port: u16| format!("tcp/{port}"), |port: u16| format!("udp/{port}/quic-v1")] {
+    for transport in [
+        |port: u16| format!("tcp/{port}"),
+        |port: u16| format!("udp/{port}/quic-v1"),
+    ] {
         // A port that was free for both just before.
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = std::net::TcpListener::bind("127.0.0.1:0")
+            .unwrap()
+            .local_addr()
+            .unwrap()
+            .port();
         let both = ["/ip4/127.0.0.1", "/ip6/::"].map(|host| format!("{host}/{}", transport(port)));
         let server = node(both.into()).await;
         for host in ["/ip4/127.0.0.1", "/ip6/::1"] {
             let client = node(Vec::new()).await;
             let address: Multiaddr = format!("{host}/{}", transport(port)).parse().unwrap();
-            assert_eq!(soon("connect", client.net.peers().connect(address.clone())).await.unwrap(), server.id());
+            assert_eq!(
+                soon("connect", client.net.peers().connect(address.clone()))
+                    .await
+                    .unwrap(),
+                server.id()
+            );
             assert_eq!(client.net.peers().connected()[0].address, address);
         }
         let listen = server.net.peers().listen_addrs();
         assert!(
-            address::ip(&listen[0]).unwrap().is_ipv4() && !listen.iter().any(address::needs_interface),
+            address::ip(&listen[0]).unwrap().is_ipv4()
+                && !listen.iter().any(address::needs_interface),
             "{listen:?}"
         );
     }
@@ -204,10 +285,14 @@ async fn a_blocked_peer_is_refused() {
     let mut events = b.net.peers().subscribe();
     b.net.peers().block(a.id());
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
-    let error = soon("connect", b.net.peers().connect(a.address())).await.unwrap_err();
+    let error = soon("connect", b.net.peers().connect(a.address()))
+        .await
+        .unwrap_err();
     assert!(matches!(error, NetError::Refused { .. }), "{error:?}");
     b.net.peers().unblock(a.id());
-    soon("connect", b.net.peers().connect(a.address())).await.unwrap();
+    soon("connect", b.net.peers().connect(a.address()))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -241,7 +326,10 @@ async fn protocols_are_negotiated_in_order_and_can_be_added_later() {
     assert!(matches!(error, NetError::Unsupported { .. }), "{error:?}");
     // Registered after the connection was made.
     let mut inbound = b.net.streams().accept(&[OLD_ECHO], Class::Bulk, 4);
-    assert_eq!(soon("open", open(&[ECHO, OLD_ECHO])).await.unwrap().0, OLD_ECHO);
+    assert_eq!(
+        soon("open", open(&[ECHO, OLD_ECHO])).await.unwrap().0,
+        OLD_ECHO
+    );
     let arrived = soon("inbound", inbound.recv()).await.unwrap();
     assert_eq!((arrived.peer, arrived.protocol), (a.id(), OLD_ECHO));
     drop(inbound);
@@ -272,24 +360,39 @@ async fn a_full_queue_resets_inbound_streams() {
     streams[0].flush().await.unwrap();
     let mut heard = [0; 5];
     soon("read", kept.read_exact(&mut heard)).await.unwrap();
-    let mut other = soon("open", a.net.streams().open(b.id(), &[URGENT], Class::Bulk)).await.unwrap().1;
-    assert_eq!(soon("ask", ask(&mut other, b"still here")).await.unwrap(), b"still here");
+    let mut other = soon("open", a.net.streams().open(b.id(), &[URGENT], Class::Bulk))
+        .await
+        .unwrap()
+        .1;
+    assert_eq!(
+        soon("ask", ask(&mut other, b"still here")).await.unwrap(),
+        b"still here"
+    );
 }
 
 #[tokio::test]
 async fn inbound_streams_of_one_connection_are_bounded() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.limits.inbound_streams_per_connection = 3;
-    let (a, b) = (Node::new().await, Node::with(options, Arc::new(MemoryDhtStore::default())).await);
+    let (a, b) = (
+        Node::new().await,
+        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
+    );
     b.echo(&[ECHO], Class::Bulk, 64);
     a.meet(&b).await;
     let mut open = Vec::new();
     for _ in 0..3 {
-        let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
+        let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
+            .await
+            .unwrap()
+            .1;
         soon("ask", ask(&mut stream, b"x")).await.unwrap();
         open.push(stream);
     }
-    let mut fourth = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
+    let mut fourth = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
+        .await
+        .unwrap()
+        .1;
     assert!(soon("ask", ask(&mut fourth, b"x")).await.is_err());
     assert_eq!(b.net.streams().refused(), 1);
 }
@@ -305,7 +408,10 @@ async fn each_stream_class_has_its_own_connection() {
     let mut kept = Vec::new();
     for (from, to) in [(&a, &b), (&b, &a), (&a, &b)] {
         for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
-            let mut stream = soon("open", from.net.streams().open(to.id(), &[name], class)).await.unwrap().1;
+            let mut stream = soon("open", from.net.streams().open(to.id(), &[name], class))
+                .await
+                .unwrap()
+                .1;
             soon("ask", ask(&mut stream, b"x")).await.unwrap();
             kept.push(stream);
         }
@@ -321,11 +427,17 @@ async fn each_stream_class_has_its_own_connection() {
 async fn stream_classes_share_a_connection_without_a_dialable_address() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen.clear();
-    let (a, b) = (Node::with(options, Arc::new(MemoryDhtStore::default())).await, Node::new().await);
+    let (a, b) = (
+        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
+        Node::new().await,
+    );
     a.echo(&[ECHO, URGENT], Class::Bulk, 16);
     a.meet(&b).await;
     for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
-        let mut stream = soon("open", b.net.streams().open(a.id(), &[name], class)).await.unwrap().1;
+        let mut stream = soon("open", b.net.streams().open(a.id(), &[name], class))
+            .await
+            .unwrap()
+            .1;
         soon("ask", ask(&mut stream, b"x")).await.unwrap();
     }
     assert_eq!(b.net.peers().connected()[0].connections, 1);
@@ -337,13 +449,19 @@ async fn bare_peer(tasks: &Tasks) -> Multiaddr {
     use libp2p::{SwarmBuilder, noise, swarm::SwarmEvent, swarm::dummy, tcp, yamux};
     let mut swarm = SwarmBuilder::with_new_identity()
         .with_tokio()
-        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .with_tcp(
+            tcp::Config::default(),
+            noise::Config::new,
+            yamux::Config::default,
+        )
         .unwrap()
         .with_behaviour(|_| dummy::Behaviour)
         .unwrap()
         .with_swarm_config(|config| config.with_idle_connection_timeout(Duration::from_secs(3600)))
         .build();
-    swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap()).unwrap();
+    swarm
+        .listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap())
+        .unwrap();
     let address = loop {
         if let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await {
             break address.with_p2p(*swarm.local_peer_id()).unwrap();
@@ -387,19 +505,41 @@ async fn streams_and_peer_ids_work_over_quic() {
     b.echo(&[URGENT], Class::Control, 16);
     a.meet(&b).await;
     for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
-        let mut stream = soon("open", a.net.streams().open(b.id(), &[name], class)).await.unwrap().1;
+        let mut stream = soon("open", a.net.streams().open(b.id(), &[name], class))
+            .await
+            .unwrap()
+            .1;
         let question = vec![7; 10_000];
-        assert_eq!(soon("ask", ask(&mut stream, &question)).await.unwrap(), question);
+        assert_eq!(
+            soon("ask", ask(&mut stream, &question)).await.unwrap(),
+            question
+        );
     }
     assert_eq!(a.net.peers().connected()[0].connections, 2);
-    assert_eq!(address::split(&b.net.peers().connected()[0].address).0, a.net.peers().listen_addrs()[0]);
-    let wrong = b.net.peers().listen_addrs()[0].clone().with_p2p(PeerId::random()).unwrap();
-    let error = soon("connect", a.net.peers().connect(wrong)).await.unwrap_err();
-    assert!(matches!(&error, NetError::WrongPeer { obtained, .. } if **obtained == b.id()), "{error:?}");
+    assert_eq!(
+        address::split(&b.net.peers().connected()[0].address).0,
+        a.net.peers().listen_addrs()[0]
+    );
+    let wrong = b.net.peers().listen_addrs()[0]
+        .clone()
+        .with_p2p(PeerId::random())
+        .unwrap();
+    let error = soon("connect", a.net.peers().connect(wrong))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&error, NetError::WrongPeer { obtained, .. } if **obtained == b.id()),
+        "{error:?}"
+    );
 }
 
 /// Publishes until the subscriber receives a message: the first ones may precede the subscription.
-async fn publish_until(from: &Node, topic: &str, text: &str, reader: &mut mpsc::Receiver<Incoming>) -> Incoming {
+async fn publish_until(
+    from: &Node,
+    topic: &str,
+    text: &str,
+    reader: &mut mpsc::Receiver<Incoming>,
+) -> Incoming {
     let mut beat = tokio::time::interval(Duration::from_millis(100));
     soon("gossip", async {
         loop {
@@ -430,12 +570,19 @@ async fn gossip_is_forwarded_only_after_validation() {
     a.meet(&b).await;
     b.meet(&c).await;
     let first = publish_until(&a, "news", "bad", &mut at_b).await;
-    assert_eq!((first.author, first.via, &first.data[..]), (a.id(), a.id(), b"bad".as_slice()));
+    assert_eq!(
+        (first.author, first.via, &first.data[..]),
+        (a.id(), a.id(), b"bad".as_slice())
+    );
     first.reject();
     while let Ok(more) = at_b.try_recv() {
         more.reject();
     }
-    a.net.gossip().publish("news", b"dropped".to_vec()).await.unwrap();
+    a.net
+        .gossip()
+        .publish("news", b"dropped".to_vec())
+        .await
+        .unwrap();
     loop {
         let next = soon("gossip", at_b.recv()).await.unwrap();
         if &next.data[..] == b"dropped" {
@@ -443,13 +590,20 @@ async fn gossip_is_forwarded_only_after_validation() {
         }
         next.ignore();
     }
-    a.net.gossip().publish("news", b"good".to_vec()).await.unwrap();
+    a.net
+        .gossip()
+        .publish("news", b"good".to_vec())
+        .await
+        .unwrap();
     let good = soon("gossip", at_b.recv()).await.unwrap();
     assert_eq!(&good.data[..], b"good");
     good.accept();
     // The first message that C receives is the accepted one.
     let heard = soon("gossip", at_c.recv()).await.unwrap();
-    assert_eq!((heard.author, heard.via, &heard.data[..]), (a.id(), b.id(), b"good".as_slice()));
+    assert_eq!(
+        (heard.author, heard.via, &heard.data[..]),
+        (a.id(), b.id(), b"good".as_slice())
+    );
     assert_eq!(b.net.gossip().subscribers("news").await, vec![c.id()]);
 }
 
@@ -458,13 +612,22 @@ async fn gossip_is_forwarded_only_after_validation() {
 async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscriptions() {
     let (subscriber, key) = (Node::new().await, Keypair::generate_ed25519());
     let mut news = subscriber.net.gossip().subscribe("news", 64).await.unwrap();
-    let start = || Node::with(NetOptions::new(key.clone()), Arc::new(MemoryDhtStore::default()));
+    let start = || {
+        Node::with(
+            NetOptions::new(key.clone()),
+            Arc::new(MemoryDhtStore::default()),
+        )
+    };
     let (former, restarted) = (start().await, start().await);
     former.meet(&subscriber).await;
     publish_until(&former, "news", "before", &mut news).await;
     restarted.meet(&subscriber).await;
     drop(former);
-    while publish_until(&restarted, "news", "after", &mut news).await.data != "after" {}
+    while publish_until(&restarted, "news", "after", &mut news)
+        .await
+        .data
+        != "after"
+    {}
 }
 
 #[tokio::test]
@@ -472,14 +635,18 @@ async fn gossip_for_a_full_queue_is_ignored_and_counted() {
     let (a, b) = (Node::new().await, Node::new().await);
     let mut at_b = b.net.gossip().subscribe("flood", 1).await.unwrap();
     a.meet(&b).await;
-    publish_until(&a, "flood", "first", &mut at_b).await.accept();
+    publish_until(&a, "flood", "first", &mut at_b)
+        .await
+        .accept();
     let before = b.net.gossip().dropped();
     for i in 0..5u8 {
         a.net.gossip().publish("flood", vec![i]).await.unwrap();
     }
     // A second topic's message comes after the flood on the same stream.
     let mut marker = b.net.gossip().subscribe("marker", 4).await.unwrap();
-    publish_until(&a, "marker", "done", &mut marker).await.accept();
+    publish_until(&a, "marker", "done", &mut marker)
+        .await
+        .accept();
     assert!(b.net.gossip().dropped() >= before + 4);
     drop(at_b);
     b.net.gossip().subscribe("flood", 1).await.unwrap();
@@ -498,7 +665,9 @@ async fn inbound_connections_leave_capacity_for_outbound_ones() {
         peers.push(peer);
     }
     let provider = Node::new().await;
-    soon("dial", node.net.peers().connect(provider.address())).await.unwrap();
+    soon("dial", node.net.peers().connect(provider.address()))
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
@@ -507,7 +676,10 @@ async fn provider_records_name_the_peer_that_returned_them() {
     let key = b"\x12\x20 a multihash of thirty-two bytes";
     a.meet(&b).await;
     c.meet(&b).await;
-    assert_eq!(a.net.dht().provide_counted(b"alone").await.unwrap().min(1), 1);
+    assert_eq!(
+        a.net.dht().provide_counted(b"alone").await.unwrap().min(1),
+        1
+    );
     soon("provide", a.net.dht().provide(key)).await.unwrap();
     let mut found = c.net.dht().find_providers(key, 10).await;
     let record = soon("a provider", found.recv()).await.unwrap();
@@ -516,14 +688,25 @@ async fn provider_records_name_the_peer_that_returned_them() {
     assert_eq!(record.addrs, a.net.peers().listen_addrs());
     assert!(soon("the end", found.recv()).await.is_none());
     // B finds the record in its own store.
-    let own = soon("own", b.net.dht().find_providers(key, 10).await.recv()).await.unwrap();
+    let own = soon("own", b.net.dht().find_providers(key, 10).await.recv())
+        .await
+        .unwrap();
     assert_eq!((own.peer, own.from), (a.id(), b.id()));
     let mut empty = c.net.dht().find_providers(b"nobody has this", 10).await;
     assert!(soon("the end", empty.recv()).await.is_none());
-    assert!(soon("find", c.net.dht().find_peer(a.id())).await.unwrap().contains(&a.net.peers().listen_addrs()[0]));
+    assert!(
+        soon("find", c.net.dht().find_peer(a.id()))
+            .await
+            .unwrap()
+            .contains(&a.net.peers().listen_addrs()[0])
+    );
     soon("bootstrap", c.net.dht().bootstrap()).await.unwrap();
     a.net.dht().stop_providing(key).await;
-    assert!(soon("own", a.net.dht().find_providers(key, 1).await.recv()).await.is_none_or(|r| r.from != a.id()));
+    assert!(
+        soon("own", a.net.dht().find_providers(key, 1).await.recv())
+            .await
+            .is_none_or(|r| r.from != a.id())
+    );
 }
 
 #[tokio::test]
@@ -533,16 +716,35 @@ async fn a_dht_client_provides_and_finds_but_does_not_serve() {
     let (a, b, c) = (
         Node::with(options.clone(), Arc::new(MemoryDhtStore::default())).await,
         Node::new().await,
-        Node::with(NetOptions { keypair: Keypair::generate_ed25519(), ..options }, Arc::new(MemoryDhtStore::default()))
-            .await,
+        Node::with(
+            NetOptions {
+                keypair: Keypair::generate_ed25519(),
+                ..options
+            },
+            Arc::new(MemoryDhtStore::default()),
+        )
+        .await,
     );
     let lonely = a.net.dht().provide(b"key").await;
     assert!(matches!(lonely, Err(NetError::NoPeers { .. })));
-    assert!(matches!(a.net.dht().bootstrap().await, Err(NetError::NoPeers { .. })));
+    assert!(matches!(
+        a.net.dht().bootstrap().await,
+        Err(NetError::NoPeers { .. })
+    ));
     a.meet(&b).await;
     c.meet(&b).await;
-    assert_eq!(soon("provide", a.net.dht().provide_counted(b"key")).await.unwrap(), 1);
-    let record = soon("a provider", c.net.dht().find_providers(b"key", 1).await.recv()).await.unwrap();
+    assert_eq!(
+        soon("provide", a.net.dht().provide_counted(b"key"))
+            .await
+            .unwrap(),
+        1
+    );
+    let record = soon(
+        "a provider",
+        c.net.dht().find_providers(b"key", 1).await.recv(),
+    )
+    .await
+    .unwrap();
     assert_eq!((record.peer, record.from), (a.id(), b.id()));
     assert_eq!(b.net.dht().routing_table_size(), 0);
 }
@@ -550,13 +752,30 @@ async fn a_dht_client_provides_and_finds_but_does_not_serve() {
 #[tokio::test]
 async fn records_survive_a_restart() {
     let store = Arc::new(MemoryDhtStore::default());
-    let (a, b) = (Node::new().await, Node::with(NetOptions::new(Keypair::generate_ed25519()), store.clone()).await);
+    let (a, b) = (
+        Node::new().await,
+        Node::with(NetOptions::new(Keypair::generate_ed25519()), store.clone()).await,
+    );
     a.meet(&b).await;
     soon("provide", a.net.dht().provide(b"kept")).await.unwrap();
-    soon("provide", b.net.dht().provide_counted(b"own")).await.unwrap();
+    soon("provide", b.net.dht().provide_counted(b"own"))
+        .await
+        .unwrap();
     assert!(b.tasks.shutdown(Duration::from_secs(30)).await);
     let again = Node::with(NetOptions::new(Keypair::generate_ed25519()), store).await;
-    let record = soon("a record", again.net.dht().find_providers(b"kept", 1).await.recv()).await.unwrap();
+    let record = soon(
+        "a record",
+        again.net.dht().find_providers(b"kept", 1).await.recv(),
+    )
+    .await
+    .unwrap();
     assert_eq!((record.peer, record.from), (a.id(), again.id()));
-    assert!(soon("a record", again.net.dht().find_providers(b"own", 1).await.recv()).await.is_some());
+    assert!(
+        soon(
+            "a record",
+            again.net.dht().find_providers(b"own", 1).await.recv()
+        )
+        .await
+        .is_some()
+    );
 }

@@ -36,11 +36,23 @@ struct Reservation {
 async fn grant(mut request: Stream, ports: std::ops::Range<u16>) {
     const STATUS: i32 = 2;
     const OK: i32 = 100;
-    let addrs = ports.map(|port| libp2p::build_multiaddr!(Ip4([127, 0, 0, 1]), Tcp(port)).to_vec()).collect();
-    let reservation = Some(Reservation { expire: time::unix_ms() / 1_000 + 5, addrs });
-    let response = HopMessage { kind: STATUS, reservation, status: OK };
+    let addrs = ports
+        .map(|port| libp2p::build_multiaddr!(Ip4([127, 0, 0, 1]), Tcp(port)).to_vec())
+        .collect();
+    let reservation = Some(Reservation {
+        expire: time::unix_ms() / 1_000 + 5,
+        addrs,
+    });
+    let response = HopMessage {
+        kind: STATUS,
+        reservation,
+        status: OK,
+    };
     request.read_to_end(&mut Vec::new()).await.unwrap();
-    request.write_all(&response.encode_length_delimited_to_vec()).await.unwrap();
+    request
+        .write_all(&response.encode_length_delimited_to_vec())
+        .await
+        .unwrap();
     request.close().await.unwrap();
 }
 
@@ -55,15 +67,36 @@ struct Reserving {
 impl Reserving {
     async fn new() -> Self {
         let (relay, key) = (Node::new().await, Keypair::generate_ed25519());
-        let requests = relay.net.streams().accept(&["/libp2p/circuit/relay/0.2.0/hop"], Class::Control, 1);
+        let requests =
+            relay
+                .net
+                .streams()
+                .accept(&["/libp2p/circuit/relay/0.2.0/hop"], Class::Control, 1);
         let (circuits, inner) = relay::client::new(key.public().to_peer_id());
-        let transport = circuits.or_transport(tcp::tokio::Transport::default()).upgrade(Version::V1);
-        let transport = transport.authenticate(noise::Config::new(&key).unwrap()).multiplex(yamux::Config::default());
-        let config = Config::with_tokio_executor().with_idle_connection_timeout(Duration::from_millis(100));
-        let mut client = Swarm::new(transport.boxed(), Behaviour::new(inner), key.public().to_peer_id(), config);
-        let listener = client.listen_on(relay.address().with(Protocol::P2pCircuit)).unwrap();
+        let transport = circuits
+            .or_transport(tcp::tokio::Transport::default())
+            .upgrade(Version::V1);
+        let transport = transport
+            .authenticate(noise::Config::new(&key).unwrap())
+            .multiplex(yamux::Config::default());
+        let config =
+            Config::with_tokio_executor().with_idle_connection_timeout(Duration::from_millis(100));
+        let mut client = Swarm::new(
+            transport.boxed(),
+            Behaviour::new(inner),
+            key.public().to_peer_id(),
+            config,
+        );
+        let listener = client
+            .listen_on(relay.address().with(Protocol::P2pCircuit))
+            .unwrap();
         client.behaviour_mut().requested(listener, relay.id());
-        Reserving { client, listener, relay, requests }
+        Reserving {
+            client,
+            listener,
+            relay,
+            requests,
+        }
     }
 
     async fn next_request(&mut self) -> Stream {
@@ -74,11 +107,23 @@ impl Reserving {
     }
 
     async fn until(&mut self, what: &str, is: fn(&SwarmEvent<relay::client::Event>) -> bool) {
-        soon(what, self.client.by_ref().any(|event| std::future::ready(is(&event)))).await;
+        soon(
+            what,
+            self.client
+                .by_ref()
+                .any(|event| std::future::ready(is(&event))),
+        )
+        .await;
     }
 
     fn assert_ended(&self) {
-        assert_eq!((self.client.listeners().count(), self.client.external_addresses().count()), (0, 0));
+        assert_eq!(
+            (
+                self.client.listeners().count(),
+                self.client.external_addresses().count()
+            ),
+            (0, 0)
+        );
         assert!(self.client.behaviour().is_backed_off(&self.relay.id()));
     }
 }
@@ -91,12 +136,21 @@ async fn a_reservation_that_is_granted_or_renewed_after_its_listener_has_closed_
             grant(test.next_request().await, 1..2).await;
         }
         let late = test.next_request().await;
-        assert_eq!(test.client.external_addresses().count(), usize::from(renewed));
+        assert_eq!(
+            test.client.external_addresses().count(),
+            usize::from(renewed)
+        );
         test.client.remove_listener(test.listener);
-        test.until("the listener's end", |event| matches!(event, SwarmEvent::ListenerClosed { .. })).await;
+        test.until("the listener's end", |event| {
+            matches!(event, SwarmEvent::ListenerClosed { .. })
+        })
+        .await;
         grant(late, 1..2).await;
         // The connection is idle only after the response has been read.
-        test.until("the connection's end", |event| matches!(event, SwarmEvent::ConnectionClosed { .. })).await;
+        test.until("the connection's end", |event| {
+            matches!(event, SwarmEvent::ConnectionClosed { .. })
+        })
+        .await;
         test.assert_ended();
     }
 }
@@ -107,8 +161,15 @@ async fn a_relay_that_adds_addresses_with_each_renewal_is_given_up() {
     grant(test.next_request().await, 1..101).await;
     grant(test.next_request().await, 1..101).await;
     let renewal = test.next_request().await;
-    assert_eq!(test.client.listeners().count(), 100, "repeated addresses count once");
+    assert_eq!(
+        test.client.listeners().count(),
+        100,
+        "repeated addresses count once"
+    );
     grant(renewal, 101..201).await;
-    test.until("the connection's end", |event| matches!(event, SwarmEvent::ConnectionClosed { .. })).await;
+    test.until("the connection's end", |event| {
+        matches!(event, SwarmEvent::ConnectionClosed { .. })
+    })
+    .await;
     test.assert_ended();
 }

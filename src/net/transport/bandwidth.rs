@@ -54,10 +54,12 @@ impl Bandwidth {
         let read = |counters: &Counters| counters.each_ref().map(|counter| counter.load(Relaxed));
         match traffic {
             Traffic::All => read(&self.total),
-            Traffic::Peer(peer) => lock(&self.peers).get(peer).map_or([0; 2], |counters| read(counters)),
-            Traffic::Protocol(name) => {
-                lock(&self.protocols).get(name.as_bytes()).map_or([0; 2], |counters| read(counters))
-            }
+            Traffic::Peer(peer) => lock(&self.peers)
+                .get(peer)
+                .map_or([0; 2], |counters| read(counters)),
+            Traffic::Protocol(name) => lock(&self.protocols)
+                .get(name.as_bytes())
+                .map_or([0; 2], |counters| read(counters)),
         }
     }
 
@@ -67,7 +69,11 @@ impl Bandwidth {
         if peers.len().is_multiple_of(PEERS_STEP) {
             peers.retain(|_, counters| Arc::strong_count(counters) > 1);
         }
-        CountedMuxer { muxer, node: self.clone(), peer: peers.entry(peer).or_default().clone() }
+        CountedMuxer {
+            muxer,
+            node: self.clone(),
+            peer: peers.entry(peer).or_default().clone(),
+        }
     }
 }
 
@@ -79,7 +85,12 @@ pub(in crate::net) struct CountedMuxer<M> {
 
 impl<M> CountedMuxer<M> {
     fn stream<S>(&self, io: S) -> CountedStream<S> {
-        CountedStream { io, node: self.node.clone(), peer: self.peer.clone(), protocol: Protocol::Open(Box::default()) }
+        CountedStream {
+            io,
+            node: self.node.clone(),
+            peer: self.peer.clone(),
+            protocol: Protocol::Open(Box::default()),
+        }
     }
 }
 
@@ -87,19 +98,32 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for CountedMuxer<M> {
     type Substream = CountedStream<M::Substream>;
     type Error = M::Error;
 
-    fn poll_inbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
-        self.muxer.poll_inbound_unpin(cx).map_ok(|io| self.stream(io))
+    fn poll_inbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self::Substream, M::Error>> {
+        self.muxer
+            .poll_inbound_unpin(cx)
+            .map_ok(|io| self.stream(io))
     }
 
-    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
-        self.muxer.poll_outbound_unpin(cx).map_ok(|io| self.stream(io))
+    fn poll_outbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self::Substream, M::Error>> {
+        self.muxer
+            .poll_outbound_unpin(cx)
+            .map_ok(|io| self.stream(io))
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), M::Error>> {
         self.muxer.poll_close_unpin(cx)
     }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, M::Error>> {
+    fn poll(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<StreamMuxerEvent, M::Error>> {
         self.muxer.poll_unpin(cx)
     }
 }
@@ -126,7 +150,9 @@ impl Negotiation {
 
     /// The protocol that one side has proposed and the other has repeated.
     fn agreed(&self) -> Option<&[u8]> {
-        self.lines(SENT).zip(self.lines(RECEIVED)).find_map(|(sent, received)| (sent == received).then_some(sent))
+        self.lines(SENT)
+            .zip(self.lines(RECEIVED))
+            .find_map(|(sent, received)| (sent == received).then_some(sent))
     }
 }
 
@@ -144,7 +170,12 @@ pub(in crate::net) struct CountedStream<S> {
 
 impl<S> CountedStream<S> {
     /// Counts the first `count` bytes of `data`.
-    fn passed<'a>(&mut self, way: usize, count: usize, data: impl Iterator<Item = &'a u8>) -> Poll<io::Result<usize>> {
+    fn passed<'a>(
+        &mut self,
+        way: usize,
+        count: usize,
+        data: impl Iterator<Item = &'a u8>,
+    ) -> Poll<io::Result<usize>> {
         self.node.total[way].fetch_add(count as u64, Relaxed);
         self.peer[way].fetch_add(count as u64, Relaxed);
         match &mut self.protocol {
@@ -156,7 +187,10 @@ impl<S> CountedStream<S> {
                 head.extend(data.take(count.min(NEGOTIATION_BYTES - head.len())));
                 negotiation.bytes[way] += count as u64;
                 if let Some(name) = negotiation.agreed() {
-                    let counters = lock(&self.node.protocols).entry(name.to_vec()).or_default().clone();
+                    let counters = lock(&self.node.protocols)
+                        .entry(name.to_vec())
+                        .or_default()
+                        .clone();
                     for way in [RECEIVED, SENT] {
                         counters[way].fetch_add(negotiation.bytes[way], Relaxed);
                     }
@@ -169,14 +203,22 @@ impl<S> CountedStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
         self.passed(RECEIVED, count, buf.iter())
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.io).poll_write(cx, buf))?;
         self.passed(SENT, count, buf.iter())
     }
@@ -211,10 +253,22 @@ mod tests {
             let (node, peer) = (Arc::<Bandwidth>::default(), PeerId::random());
             let mut stream = node.count(peer, ()).stream(());
             for (way, bytes) in [(SENT, &sent[..]), (RECEIVED, received)] {
-                assert!(bytes.chunks(piece).all(|piece| stream.passed(way, piece.len(), piece.iter()).is_ready()));
+                assert!(
+                    bytes
+                        .chunks(piece)
+                        .all(|piece| stream.passed(way, piece.len(), piece.iter()).is_ready())
+                );
             }
-            for traffic in [Traffic::All, Traffic::Peer(peer), Traffic::Protocol("/old".into())] {
-                assert_eq!(node.bytes(&traffic), [received.len() as u64, sent.len() as u64], "{traffic:?}");
+            for traffic in [
+                Traffic::All,
+                Traffic::Peer(peer),
+                Traffic::Protocol("/old".into()),
+            ] {
+                assert_eq!(
+                    node.bytes(&traffic),
+                    [received.len() as u64, sent.len() as u64],
+                    "{traffic:?}"
+                );
             }
             assert_eq!(lock(&node.protocols).len(), 1);
         }

@@ -19,14 +19,20 @@ impl WebSocketCertificate {
     /// # Errors
     /// The problem with the chain or the key.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, String> {
-        let chain = CertificateDer::pem_slice_iter(chain).map(|der| Ok(tls::Certificate::new(der?.to_vec())));
-        let chain: Vec<_> = chain
-            .collect::<Result<_, _>>()
-            .map_err(|e: futures_rustls::pki_types::pem::Error| format!("the certificate is no PEM: {e}"))?;
-        let last = chain.last().cloned().ok_or("the certificate's file has no PEM section CERTIFICATE")?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| format!("the key is no private key in PEM: {e}"))?;
+        let chain = CertificateDer::pem_slice_iter(chain)
+            .map(|der| Ok(tls::Certificate::new(der?.to_vec())));
+        let chain: Vec<_> = chain.collect::<Result<_, _>>().map_err(
+            |e: futures_rustls::pki_types::pem::Error| format!("the certificate is no PEM: {e}"),
+        )?;
+        let last = chain
+            .last()
+            .cloned()
+            .ok_or("the certificate's file has no PEM section CERTIFICATE")?;
+        let key = PrivateKeyDer::from_pem_slice(key)
+            .map_err(|e| format!("the key is no private key in PEM: {e}"))?;
         // libp2p panics over a key whose format its bytes do not show.
-        PrivateKeyDer::try_from(key.secret_der()).map_err(|e| format!("the key cannot be read: {e}"))?;
+        PrivateKeyDer::try_from(key.secret_der())
+            .map_err(|e| format!("the key cannot be read: {e}"))?;
         let mut config = tls::Config::builder();
         config
             .server(tls::PrivateKey::new(key.secret_der().to_vec()), chain)

@@ -46,21 +46,35 @@ impl Dnsaddr {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn dial_resolved(&self, address: Multiaddr, opts: DialOpts) -> Result<(PeerId, StreamMuxerBox), String> {
+    async fn dial_resolved(
+        &self,
+        address: Multiaddr,
+        opts: DialOpts,
+    ) -> Result<(PeerId, StreamMuxerBox), String> {
         let dial = self.inner().dial(address.clone(), opts);
         match dial {
             Ok(dial) => dial.await.map_err(|error| format!("{address}: {error}")),
             Err(TransportError::Other(error)) => Err(format!("{address}: {error}")),
-            Err(TransportError::MultiaddrNotSupported(_)) => Err(format!("{address}: this node lacks that transport")),
+            Err(TransportError::MultiaddrNotSupported(_)) => {
+                Err(format!("{address}: this node lacks that transport"))
+            }
         }
     }
 
     /// The first connection to any of the addresses behind a name.
-    async fn dial_any(self, address: Multiaddr, opts: DialOpts) -> io::Result<(PeerId, StreamMuxerBox)> {
+    async fn dial_any(
+        self,
+        address: Multiaddr,
+        opts: DialOpts,
+    ) -> io::Result<(PeerId, StreamMuxerBox)> {
         let mut waiting = resolve(address).await?.into_iter();
         let (mut running, mut errors) = (FuturesUnordered::new(), Vec::new());
         loop {
-            running.extend(waiting.next().map(|address| self.dial_resolved(address, opts)));
+            running.extend(
+                waiting
+                    .next()
+                    .map(|address| self.dial_resolved(address, opts)),
+            );
             match tokio::time::timeout(HEAD_START, running.next()).await {
                 Ok(Some(Ok(connection))) => return Ok(connection),
                 Ok(Some(Err(error))) => errors.push(error),
@@ -73,11 +87,18 @@ impl Dnsaddr {
 
 /// The addresses behind a name, at least one. What follows the name, usually a peer id, selects among the records.
 async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
-    let (config, options) = system_settings()
-        .map_err(|error| io::Error::other(format!("no name server is configured in /etc/resolv.conf: {error}")))?;
+    let (config, options) = system_settings().map_err(|error| {
+        io::Error::other(format!(
+            "no name server is configured in /etc/resolv.conf: {error}"
+        ))
+    })?;
     let builder = TokioResolver::builder_with_config(config, Default::default());
-    let resolver = builder.with_options(options).build().map_err(io::Error::other)?;
-    let (mut waiting, mut found, mut lookups, mut failure) = (VecDeque::from([address]), Vec::new(), 0, None);
+    let resolver = builder
+        .with_options(options)
+        .build()
+        .map_err(io::Error::other)?;
+    let (mut waiting, mut found, mut lookups, mut failure) =
+        (VecDeque::from([address]), Vec::new(), 0, None);
     while found.len() < MAX_ADDRESSES
         && let Some(address) = waiting.pop_front()
     {
@@ -93,22 +114,42 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         let (name, suffix) = (format!("_dnsaddr.{name}"), parts.collect());
         match resolver.txt_lookup(name.as_str()).await {
             Ok(lookup) => {
-                let addresses = lookup.answers().iter().filter_map(|record| address_in(&record.data));
-                waiting.extend(addresses.filter(|address| address.ends_with(&suffix)).take(MAX_ADDRESSES));
+                let addresses = lookup
+                    .answers()
+                    .iter()
+                    .filter_map(|record| address_in(&record.data));
+                waiting.extend(
+                    addresses
+                        .filter(|address| address.ends_with(&suffix))
+                        .take(MAX_ADDRESSES),
+                );
             }
-            Err(error) => failure = Some(format!("the TXT records of {name} cannot be read: {error}")),
+            Err(error) => {
+                failure = Some(format!("the TXT records of {name} cannot be read: {error}"))
+            }
         }
     }
     if found.is_empty() {
-        return Err(io::Error::other(failure.as_deref().unwrap_or("its TXT records lead to no address of this peer")));
+        return Err(io::Error::other(
+            failure
+                .as_deref()
+                .unwrap_or("its TXT records lead to no address of this peer"),
+        ));
     }
     Ok(found)
 }
 
 fn address_in(record: &RData) -> Option<Multiaddr> {
-    let RData::TXT(text) = record else { return None };
+    let RData::TXT(text) = record else {
+        return None;
+    };
     // A record of more than 255 bytes comes in parts.
-    id_text::decode(str::from_utf8(&text.txt_data.concat()).ok()?.strip_prefix("dnsaddr=")?).ok()
+    id_text::decode(
+        str::from_utf8(&text.txt_data.concat())
+            .ok()?
+            .strip_prefix("dnsaddr=")?,
+    )
+    .ok()
 }
 
 impl Transport for Dnsaddr {
@@ -117,7 +158,11 @@ impl Transport for Dnsaddr {
     type ListenerUpgrade = <Connections as Transport>::ListenerUpgrade;
     type Dial = <Connections as Transport>::Dial;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         self.inner().listen_on(id, address)
     }
 
@@ -125,14 +170,21 @@ impl Transport for Dnsaddr {
         self.inner().remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        opts: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
         if matches!(address.iter().next(), Some(Protocol::Dnsaddr(_))) {
             return Ok(Box::pin(self.clone().dial_any(address, opts)));
         }
         self.inner().dial(address, opts)
     }
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+    fn poll(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         Pin::new(&mut *self.inner()).poll(cx)
     }
 }

@@ -45,8 +45,17 @@ impl AddressFilter {
             _ => return None,
         };
         let (network, is_v4) = bits(ip);
-        let mask = if len == 0 { 0 } else { u128::MAX.checked_shl(u128::BITS.checked_sub(len)?)? };
-        (len <= most).then_some(AddressFilter { network: network & mask, mask, is_v4, text })
+        let mask = if len == 0 {
+            0
+        } else {
+            u128::MAX.checked_shl(u128::BITS.checked_sub(len)?)?
+        };
+        (len <= most).then_some(AddressFilter {
+            network: network & mask,
+            mask,
+            is_v4,
+            text,
+        })
     }
 
     pub(in crate::net) fn matches(&self, ip: IpAddr) -> bool {
@@ -60,7 +69,9 @@ impl std::str::FromStr for AddressFilter {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let filter = id_text::decode(text).ok().and_then(AddressFilter::new);
-        filter.ok_or_else(|| format!("'{text}' is no address filter: write it as /ip4/10.0.0.0/ipcidr/8"))
+        filter.ok_or_else(|| {
+            format!("'{text}' is no address filter: write it as /ip4/10.0.0.0/ipcidr/8")
+        })
     }
 }
 
@@ -80,7 +91,10 @@ impl Filters {
     }
 
     pub(in crate::net) fn list(&self) -> Vec<AddressFilter> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Adds a filter; false when there are too many.
@@ -104,8 +118,14 @@ impl Filters {
 
     /// Whether a filter keeps the address out. That of a circuit is its relay's.
     pub(in crate::net) fn deny(&self, address: &Multiaddr) -> bool {
-        let Some(ip) = address::ip(address) else { return false };
-        self.0.read().unwrap_or_else(PoisonError::into_inner).iter().any(|filter| filter.matches(ip))
+        let Some(ip) = address::ip(address) else {
+            return false;
+        };
+        self.0
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .any(|filter| filter.matches(ip))
     }
 }
 
@@ -115,18 +135,28 @@ mod tests {
 
     #[test]
     fn ranges_of_both_families_are_matched() {
-        let filters =
-            Filters::new(vec!["/ip4/10.64.0.0/ipcidr/10".parse().unwrap(), "/ip6/fd00::/ipcidr/8".parse().unwrap()]);
+        let filters = Filters::new(vec![
+            "/ip4/10.64.0.0/ipcidr/10".parse().unwrap(),
+            "/ip6/fd00::/ipcidr/8".parse().unwrap(),
+        ]);
         let denied = |address: &str| filters.deny(&address.parse().unwrap());
         assert!(denied("/ip4/10.127.1.1/tcp/1") && denied("/ip6/fdab::1/udp/1/quic-v1"));
-        assert!(!denied("/ip4/10.128.1.1/tcp/1") && !denied("/ip6/fe80::1/tcp/1") && !denied("/dns4/x/tcp/1"));
+        assert!(
+            !denied("/ip4/10.128.1.1/tcp/1")
+                && !denied("/ip6/fe80::1/tcp/1")
+                && !denied("/dns4/x/tcp/1")
+        );
         let all: AddressFilter = "/ip4/0.0.0.0/ipcidr/0".parse().unwrap();
         assert!(filters.add(all.clone()) && filters.add(all.clone()) && filters.list().len() == 3);
         assert!(denied("/ip4/1.2.3.4/tcp/1") && !denied("/ip6/::1/tcp/1"));
         assert!(filters.remove(&all) && !filters.remove(&all) && !denied("/ip4/1.2.3.4/tcp/1"));
-        for wrong in
-            ["10.0.0.0/8", "/ip4/10.0.0.0/ipcidr/33", "/ip6/::/ipcidr/200", "/ip4/10.0.0.0/tcp/1", "/dns4/x/ipcidr/8"]
-        {
+        for wrong in [
+            "10.0.0.0/8",
+            "/ip4/10.0.0.0/ipcidr/33",
+            "/ip6/::/ipcidr/200",
+            "/ip4/10.0.0.0/tcp/1",
+            "/dns4/x/ipcidr/8",
+        ] {
             assert!(wrong.parse::<AddressFilter>().is_err(), "{wrong}");
         }
     }

@@ -47,7 +47,11 @@ tokio::task_local! {
     static PURPOSE: Purpose;
 }
 
-fn check(book: &AddressBook, address: &Multiaddr, purpose: Purpose) -> Result<(), TransportError<io::Error>> {
+fn check(
+    book: &AddressBook,
+    address: &Multiaddr,
+    purpose: Purpose,
+) -> Result<(), TransportError<io::Error>> {
     let reason = if book.filters.deny(address) {
         "an address filter excludes it; 'ipfs-kit swarm filters ls' lists them"
     } else if !purpose.trusted && !book.may_dial(address) {
@@ -58,7 +62,10 @@ fn check(book: &AddressBook, address: &Multiaddr, purpose: Purpose) -> Result<()
         book.dialled(address);
         return Ok(());
     };
-    Err(TransportError::Other(io::Error::new(io::ErrorKind::PermissionDenied, reason)))
+    Err(TransportError::Other(io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        reason,
+    )))
 }
 
 /// Turns a panic into an error: the swarm would otherwise count the connection as pending for ever. libp2p-dns 0.45 panics
@@ -82,9 +89,20 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(inner: Connections, book: Arc<AddressBook>, profile: Profile, pending_connections: u32) -> Self {
+    pub(super) fn new(
+        inner: Connections,
+        book: Arc<AddressBook>,
+        profile: Profile,
+        pending_connections: u32,
+    ) -> Self {
         let max_pending = (pending_connections / PENDING_SHARE).max(MIN_PENDING) as usize;
-        Gate { inner, book, reuse_port: profile.is_public(), pending: HashMap::new(), max_pending }
+        Gate {
+            inner,
+            book,
+            reuse_port: profile.is_public(),
+            pending: HashMap::new(),
+            max_pending,
+        }
     }
 
     /// A permit for the handshake of an inbound connection.
@@ -92,7 +110,9 @@ impl Gate {
         if self.book.filters.deny(from) {
             return None;
         }
-        let Some(origin) = address::ip(from).and_then(address::origin) else { return Some(Arc::default()) };
+        let Some(origin) = address::ip(from).and_then(address::origin) else {
+            return Some(Arc::default());
+        };
         if let Some(permit) = self.pending.get(&origin).and_then(Weak::upgrade) {
             return (Arc::strong_count(&permit) <= self.max_pending).then_some(permit);
         }
@@ -109,7 +129,11 @@ impl Transport for Gate {
     type ListenerUpgrade = <Connections as Transport>::ListenerUpgrade;
     type Dial = <Connections as Transport>::Dial;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         self.inner.listen_on(id, address)
     }
 
@@ -117,17 +141,28 @@ impl Transport for Gate {
         self.inner.remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, mut opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        mut opts: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
         if opts.role == Endpoint::Dialer && self.book.is_own(&address) {
-            return Err(TransportError::Other(io::Error::other("this node listens there itself")));
+            return Err(TransportError::Other(io::Error::other(
+                "this node listens there itself",
+            )));
         }
         // Only dials back ask for a new port: of the AutoNAT server, and to a relayed peer.
-        let purpose = Purpose { trusted: self.book.is_trusted(&address), autonat: opts.port_use == PortUse::New };
+        let purpose = Purpose {
+            trusted: self.book.is_trusted(&address),
+            autonat: opts.port_use == PortUse::New,
+        };
         check(&self.book, &address, purpose)?;
         // After a restart a node can reset its former QUIC connections only at the listen port. An introduced peer dials
         // that port at the same time; over TCP both would begin the same handshake.
         let reuse = address::is_quic(&address)
-            || self.reuse_port && address::is_public(&address) && !self.book.is_introduced(&address);
+            || self.reuse_port
+                && address::is_public(&address)
+                && !self.book.is_introduced(&address);
         if opts.role == Endpoint::Dialer && !reuse {
             // Reusing the listen port would fail for a second connection to the same address.
             opts.port_use = PortUse::New;
@@ -142,7 +177,9 @@ impl Transport for Gate {
     ) -> Poll<TransportEvent<Self::ListenerUpgrade, Self::Error>> {
         loop {
             let event = ready!(Pin::new(&mut self.inner).poll(cx));
-            let TransportEvent::Incoming { send_back_addr, .. } = &event else { return Poll::Ready(event) };
+            let TransportEvent::Incoming { send_back_addr, .. } = &event else {
+                return Poll::Ready(event);
+            };
             // Dropping the event closes the connection.
             if let Some(permit) = self.admit(send_back_addr) {
                 return Poll::Ready(event.map_upgrade(|handshake| -> Self::ListenerUpgrade {
@@ -175,7 +212,11 @@ impl<O> Transport for Resolved<O> {
     type ListenerUpgrade = <Boxed<O> as Transport>::ListenerUpgrade;
     type Dial = <Boxed<O> as Transport>::Dial;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         self.inner().listen_on(id, address)
     }
 
@@ -183,12 +224,26 @@ impl<O> Transport for Resolved<O> {
         self.inner().remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        check(&self.book, &address, PURPOSE.try_get().unwrap_or(Purpose { trusted: false, autonat: false }))?;
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        opts: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
+        check(
+            &self.book,
+            &address,
+            PURPOSE.try_get().unwrap_or(Purpose {
+                trusted: false,
+                autonat: false,
+            }),
+        )?;
         self.inner().dial(address, opts)
     }
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+    fn poll(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         Pin::new(&mut *self.inner()).poll(cx)
     }
 }

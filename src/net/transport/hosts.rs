@@ -28,15 +28,25 @@ pub(crate) async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, 
     // Without a name server, names in /etc/hosts still resolve.
     let (config, mut options) = system_settings().unwrap_or_default();
     (options.ip_strategy, options.timeout) = (strategy, LIMITS.0);
-    let builder = TokioResolver::builder_with_config(config, Default::default()).with_options(options);
-    let resolver = builder.build().map_err(|error| format!("{name}: {error}"))?;
-    let found = match tokio::time::timeout(LIMITS.1, Box::pin(resolver.lookup_ip(name.to_string()))).await {
+    let builder =
+        TokioResolver::builder_with_config(config, Default::default()).with_options(options);
+    let resolver = builder
+        .build()
+        .map_err(|error| format!("{name}: {error}"))?;
+    let found = match tokio::time::timeout(LIMITS.1, Box::pin(resolver.lookup_ip(name.to_string())))
+        .await
+    {
         Ok(Ok(found)) => found,
-        Ok(Err(error)) if error.is_no_records_found() => return Err(format!("{name} has no address")),
+        Ok(Err(error)) if error.is_no_records_found() => {
+            return Err(format!("{name} has no address"));
+        }
         Ok(Err(error)) => return Err(format!("{name}: {error}")),
         Err(_) => return Err(format!("{name}: no name server answers")),
     };
-    let mut all: Vec<_> = found.iter().filter_map(|ip| address.replace(0, |_| Some(ip.into()))).collect();
+    let mut all: Vec<_> = found
+        .iter()
+        .filter_map(|ip| address.replace(0, |_| Some(ip.into())))
+        .collect();
     all.sort();
     all.dedup();
     all.truncate(MAX_ADDRESSES);

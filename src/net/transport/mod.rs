@@ -59,15 +59,30 @@ pub(super) fn build(
     let inner = match &connectivity.swarm_key {
         Some(key) => {
             let key = key.config();
-            named(&book, encrypted(tcp().and_then(move |socket, _| key.handshake(socket)), &security, bandwidth))
+            named(
+                &book,
+                encrypted(
+                    tcp().and_then(move |socket, _| key.handshake(socket)),
+                    &security,
+                    bandwidth,
+                ),
+            )
         }
         None => {
-            let handshakes = Handshakes::new(&options.keypair, options.limits.streams_per_connection)
-                .map_err(|error| NetError::Setup { reason: error.to_string() })?;
+            let handshakes =
+                Handshakes::new(&options.keypair, options.limits.streams_per_connection).map_err(
+                    |error| NetError::Setup {
+                        reason: error.to_string(),
+                    },
+                )?;
             let quic = Quic::new(&options.keypair, handshakes);
             let counters = bandwidth.clone();
-            let quic =
-                quic.map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(counters.count(peer, muxer)))));
+            let quic = quic.map(move |(peer, muxer), _| {
+                (
+                    peer,
+                    StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))),
+                )
+            });
             let quic = quic.boxed();
             let direct = encrypted(tcp(), &security, bandwidth).or_transport(quic);
             let direct = named(&book, direct.map(|either, _| either.into_inner()).boxed());
@@ -85,13 +100,25 @@ pub(super) fn build(
     if connectivity.profile.is_public() {
         let (circuits, behaviour) = relay::client::new(options.keypair.public().to_peer_id());
         client = Some(behaviour);
-        inner =
-            encrypted(circuits, &security, bandwidth).or_transport(inner).map(|either, _| either.into_inner()).boxed();
+        inner = encrypted(circuits, &security, bandwidth)
+            .or_transport(inner)
+            .map(|either, _| either.into_inner())
+            .boxed();
     }
-    let inner =
-        encrypted(tunnels, &security, bandwidth).or_transport(inner).map(|either, _| either.into_inner()).boxed();
-    let gate = Gate::new(inner, book, connectivity.profile, options.limits.pending_connections);
-    Ok((TransportTimeout::new(gate, options.limits.dial_timeout).boxed(), client))
+    let inner = encrypted(tunnels, &security, bandwidth)
+        .or_transport(inner)
+        .map(|either, _| either.into_inner())
+        .boxed();
+    let gate = Gate::new(
+        inner,
+        book,
+        connectivity.profile,
+        options.limits.pending_connections,
+    );
+    Ok((
+        TransportTimeout::new(gate, options.limits.dial_timeout).boxed(),
+        client,
+    ))
 }
 
 fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStream> {
@@ -121,7 +148,16 @@ where
     let upgraded = sockets
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
-        .multiplex_ext(|_, endpoint| Yamux { relayed: endpoint.is_relayed() });
+        .multiplex_ext(|_, endpoint| Yamux {
+            relayed: endpoint.is_relayed(),
+        });
     let counters = bandwidth.clone();
-    upgraded.map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))))).boxed()
+    upgraded
+        .map(move |(peer, muxer), _| {
+            (
+                peer,
+                StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))),
+            )
+        })
+        .boxed()
 }

@@ -94,11 +94,18 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
         let mut config = Config::default();
         config
             .set_max_num_streams(MAX_STREAMS)
-            .set_max_connection_receive_window(Some(MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH))
+            .set_max_connection_receive_window(Some(
+                MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH,
+            ))
             .set_split_send_size(SENT_BODY);
         let socket = SplitFrames::new(socket);
         let silence = Silence::new(socket.received.clone());
-        Muxer { connection: Connection::new(socket, config, mode), inbound: VecDeque::new(), silence, relayed }
+        Muxer {
+            connection: Connection::new(socket, config, mode),
+            inbound: VecDeque::new(),
+            silence,
+            relayed,
+        }
     }
 }
 
@@ -106,25 +113,50 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
     type Substream = Substream;
     type Error = ConnectionError;
 
-    fn poll_inbound(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
-        self.inbound
-            .pop_front()
-            .map_or(Poll::Pending, |stream| Poll::Ready(Ok(Substream { stream, relayed: self.relayed })))
+    fn poll_inbound(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Result<Substream, ConnectionError>> {
+        self.inbound.pop_front().map_or(Poll::Pending, |stream| {
+            Poll::Ready(Ok(Substream {
+                stream,
+                relayed: self.relayed,
+            }))
+        })
     }
 
-    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+    fn poll_outbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Substream, ConnectionError>> {
         if self.silence.opening(time::timer_now()) {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped answering").into()));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the peer has stopped answering",
+            )
+            .into()));
         }
-        self.connection.poll_new_outbound(cx).map_ok(|stream| Substream { stream, relayed: self.relayed })
+        self.connection
+            .poll_new_outbound(cx)
+            .map_ok(|stream| Substream {
+                stream,
+                relayed: self.relayed,
+            })
     }
 
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+    fn poll_close(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), ConnectionError>> {
         self.connection.poll_close(cx)
     }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, ConnectionError>> {
-        let stream = ready!(self.connection.poll_next_inbound(cx)).ok_or(ConnectionError::Closed)??;
+    fn poll(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<StreamMuxerEvent, ConnectionError>> {
+        let stream =
+            ready!(self.connection.poll_next_inbound(cx)).ok_or(ConnectionError::Closed)??;
         if self.inbound.len() < MAX_WAITING {
             self.inbound.push_back(stream);
         }
@@ -151,13 +183,21 @@ impl Drop for Substream {
 }
 
 impl AsyncRead for Substream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_read(cx, out)
     }
 }
 
 impl AsyncWrite for Substream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -186,14 +226,24 @@ impl<C> SplitFrames<C> {
     fn new(socket: C) -> Self {
         let mut header = io::Cursor::default();
         header.set_position(HEADER_BYTES as u64);
-        SplitFrames { socket, next: Default::default(), header, body: 0, received: Arc::default() }
+        SplitFrames {
+            socket,
+            next: Default::default(),
+            header,
+            body: 0,
+            received: Arc::default(),
+        }
     }
 
     fn begin_piece(&mut self) {
         let (next, arrived) = &mut self.next;
         let mut piece = *next;
         let [_, kind, .., a, b, c, d] = piece;
-        let length = if kind == DATA { u32::from_be_bytes([a, b, c, d]) } else { 0 };
+        let length = if kind == DATA {
+            u32::from_be_bytes([a, b, c, d])
+        } else {
+            0
+        };
         if length > MAX_BODY {
             piece[3] &= OPENING_FLAGS;
             piece[8..].copy_from_slice(&MAX_BODY.to_be_bytes());
@@ -207,7 +257,11 @@ impl<C> SplitFrames<C> {
 }
 
 impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         while this.header.position() == HEADER_BYTES as u64 {
             let (socket, (next, arrived)) = (Pin::new(&mut this.socket), &mut this.next);
@@ -233,7 +287,11 @@ impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
 }
 
 impl<C: AsyncWrite + Unpin> AsyncWrite for SplitFrames<C> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 
@@ -266,22 +324,36 @@ mod tests {
     const RST: u8 = 8;
 
     fn frame(kind: u8, flags: u8, length: usize, body: &[u8]) -> Vec<u8> {
-        [&[0, kind, 0, flags, 0, 0, 0, 7][..], &(length as u32).to_be_bytes(), body].concat()
+        [
+            &[0, kind, 0, flags, 0, 0, 0, 7][..],
+            &(length as u32).to_be_bytes(),
+            body,
+        ]
+        .concat()
     }
 
     #[tokio::test]
     async fn a_dropped_stream_is_closed_on_a_relayed_connection_and_reset_on_others() {
         for (relayed, flag) in [(true, FIN), (false, RST)] {
             let (near, far) = tokio::io::duplex(1 << 16);
-            let (mut muxer, mut far) = (Muxer::new(near.compat(), Mode::Client, relayed), far.compat());
-            let mut stream = poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx)).await.unwrap();
+            let (mut muxer, mut far) = (
+                Muxer::new(near.compat(), Mode::Client, relayed),
+                far.compat(),
+            );
+            let mut stream = poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx))
+                .await
+                .unwrap();
             stream.write_all(b"sync").await.unwrap();
             drop(stream);
             let last_flag = async {
                 let mut header = [0; HEADER_BYTES];
                 while header[3] & (FIN | RST) == 0 {
                     far.read_exact(&mut header).await.unwrap();
-                    let body = if header[1] == DATA { header[HEADER_BYTES - 1] } else { 0 };
+                    let body = if header[1] == DATA {
+                        header[HEADER_BYTES - 1]
+                    } else {
+                        0
+                    };
                     far.read_exact(&mut vec![0; body.into()]).await.unwrap();
                 }
                 header[3] & (FIN | RST)
@@ -299,9 +371,18 @@ mod tests {
         let (mut muxer, mut far) = (Muxer::new(near.compat(), Mode::Client, false), far.compat());
         let mut opens_streams = async || {
             tokio::time::advance(std::time::Duration::from_secs(10)).await;
-            assert!(poll_fn(|cx| Pin::new(&mut muxer).poll(cx)).now_or_never().is_none());
+            assert!(
+                poll_fn(|cx| Pin::new(&mut muxer).poll(cx))
+                    .now_or_never()
+                    .is_none()
+            );
             // A burst counts once.
-            (0..8).all(|_| matches!(poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx)).now_or_never(), Some(Ok(_))))
+            (0..8).all(|_| {
+                matches!(
+                    poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx)).now_or_never(),
+                    Some(Ok(_))
+                )
+            })
         };
         far.write_all(&frame(DATA, 0, 1000, &[])).await.unwrap();
         for _ in 0..10 {
@@ -315,17 +396,41 @@ mod tests {
 
     #[tokio::test]
     async fn large_frames_are_split_and_others_pass_unchanged() {
-        let (data, max) = (|flags, body: &[u8]| frame(DATA, flags, body.len(), body), MAX_BODY as usize);
+        let (data, max) = (
+            |flags, body: &[u8]| frame(DATA, flags, body.len(), body),
+            MAX_BODY as usize,
+        );
         let body: Vec<u8> = (0..2 * max + 5).map(|at| (at % 251) as u8).collect();
         // The length of a window update is no body's.
-        let others = [frame(1, 0, 8 * max, &[]), data(FIN, &[]), data(0, &body[..max])].concat();
+        let others = [
+            frame(1, 0, 8 * max, &[]),
+            data(FIN, &[]),
+            data(0, &body[..max]),
+        ]
+        .concat();
         let sent = [data(ACK | FIN, &body), others.clone()].concat();
-        let pieces = [data(ACK, &body[..max]), data(0, &body[max..2 * max]), data(FIN, &body[2 * max..]), others];
+        let pieces = [
+            data(ACK, &body[..max]),
+            data(0, &body[max..2 * max]),
+            data(FIN, &body[2 * max..]),
+            others,
+        ];
         for packet in [11, sent.len()] {
-            let (socket, mut read) = (stream::iter(sent.chunks(packet).map(Ok)).into_async_read(), Vec::new());
-            SplitFrames::new(socket).read_to_end(&mut read).await.unwrap();
+            let (socket, mut read) = (
+                stream::iter(sent.chunks(packet).map(Ok)).into_async_read(),
+                Vec::new(),
+            );
+            SplitFrames::new(socket)
+                .read_to_end(&mut read)
+                .await
+                .unwrap();
             assert!(read == pieces.concat(), "in packets of {packet} bytes");
         }
-        assert!(SplitFrames::new(&sent[..5]).read_to_end(&mut Vec::new()).await.is_err());
+        assert!(
+            SplitFrames::new(&sent[..5])
+                .read_to_end(&mut Vec::new())
+                .await
+                .is_err()
+        );
     }
 }

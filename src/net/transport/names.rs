@@ -43,20 +43,33 @@ struct Names<O> {
 /// Adds names to a transport.
 pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Boxed<O> {
     let (below, version) = (Arc::new(Mutex::new(below)), version());
-    Names { resolving: resolving(&below, book), below, book: book.clone(), version }.boxed()
+    Names {
+        resolving: resolving(&below, book),
+        below,
+        book: book.clone(),
+        version,
+    }
+    .boxed()
 }
 
 /// The system's settings, with EDNS. Without it an answer over 512 bytes is asked for again by TCP, where a silent name
 /// server takes the whole time of a dial.
 pub(super) fn system_settings() -> io::Result<(dns::ResolverConfig, dns::ResolverOpts)> {
-    let (config, mut options) = hickory_resolver::system_conf::read_system_conf().map_err(io::Error::other)?;
+    let (config, mut options) =
+        hickory_resolver::system_conf::read_system_conf().map_err(io::Error::other)?;
     options.edns0 = true;
     Ok((config, options))
 }
 
 /// Without a name server, names in /etc/hosts still resolve.
 fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) -> Boxed<O> {
-    let below = || Resolved { inner: below.clone(), book: book.clone() }.boxed();
+    let below = || {
+        Resolved {
+            inner: below.clone(),
+            book: book.clone(),
+        }
+        .boxed()
+    };
     match system_settings() {
         Ok((config, options)) => dns::tokio::Transport::custom(below(), config, options).boxed(),
         Err(error) => {
@@ -67,7 +80,12 @@ fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) 
 }
 
 fn without_resolver<O: 'static>(transport: Boxed<O>) -> Boxed<O> {
-    dns::tokio::Transport::custom(transport, dns::ResolverConfig::default(), dns::ResolverOpts::default()).boxed()
+    dns::tokio::Transport::custom(
+        transport,
+        dns::ResolverConfig::default(),
+        dns::ResolverOpts::default(),
+    )
+    .boxed()
 }
 
 impl<O: 'static> Transport for Names<O> {
@@ -76,7 +94,11 @@ impl<O: 'static> Transport for Names<O> {
     type ListenerUpgrade = <Boxed<O> as Transport>::ListenerUpgrade;
     type Dial = <Boxed<O> as Transport>::Dial;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         self.resolving.listen_on(id, address)
     }
 
@@ -84,14 +106,24 @@ impl<O: 'static> Transport for Names<O> {
         self.resolving.remove_listener(id)
     }
 
-    fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        if let Some(version) = address::is_named(&address).then(version).filter(|now| *now != self.version) {
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        opts: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
+        if let Some(version) = address::is_named(&address)
+            .then(version)
+            .filter(|now| *now != self.version)
+        {
             (self.version, self.resolving) = (version, resolving(&self.below, &self.book));
         }
         self.resolving.dial(address, opts)
     }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+    fn poll(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         Pin::new(&mut self.resolving).poll(cx)
     }
 }
@@ -108,10 +140,23 @@ mod tests {
     #[tokio::test]
     async fn hosts_file_names_resolve_without_a_configured_resolver() {
         let mut transport = without_resolver(tcp::tokio::Transport::default().boxed());
-        let dial = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+        let dial = DialOpts {
+            role: Endpoint::Dialer,
+            port_use: PortUse::New,
+        };
         let address = "/dns4/localhost/tcp/1".parse().unwrap();
-        let error = transport.dial(address, dial).unwrap().await.map(drop).unwrap_err();
+        let error = transport
+            .dial(address, dial)
+            .unwrap()
+            .await
+            .map(drop)
+            .unwrap_err();
         // The name was resolved from /etc/hosts; the port is closed.
-        assert!(format!("{error:?} {error}").to_lowercase().contains("refused"), "{error:?}");
+        assert!(
+            format!("{error:?} {error}")
+                .to_lowercase()
+                .contains("refused"),
+            "{error:?}"
+        );
     }
 }

@@ -46,10 +46,15 @@ impl Security {
 
 impl UpgradeInfo for Security {
     type Info = &'static str;
-    type InfoIter = std::iter::Chain<<tls::Config as UpgradeInfo>::InfoIter, <noise::Config as UpgradeInfo>::InfoIter>;
+    type InfoIter = std::iter::Chain<
+        <tls::Config as UpgradeInfo>::InfoIter,
+        <noise::Config as UpgradeInfo>::InfoIter,
+    >;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        self.tls_server.protocol_info().chain(self.noise.protocol_info())
+        self.tls_server
+            .protocol_info()
+            .chain(self.noise.protocol_info())
     }
 }
 
@@ -74,9 +79,17 @@ impl<C: Duplex + 'static> InboundConnectionUpgrade<C> for Security {
         Box::pin(async move {
             if is_tls(name) {
                 let socket = ReadAhead::new(socket);
-                self.tls_server.upgrade_inbound(socket, name).await.map(buffered).map_err(io::Error::other)
+                self.tls_server
+                    .upgrade_inbound(socket, name)
+                    .await
+                    .map(buffered)
+                    .map_err(io::Error::other)
             } else {
-                self.noise.upgrade_inbound(socket, name).await.map(boxed).map_err(io::Error::other)
+                self.noise
+                    .upgrade_inbound(socket, name)
+                    .await
+                    .map(boxed)
+                    .map_err(io::Error::other)
             }
         })
     }
@@ -90,9 +103,16 @@ impl<C: Duplex + 'static> OutboundConnectionUpgrade<C> for Security {
     fn upgrade_outbound(self, socket: C, name: &'static str) -> Upgraded {
         Box::pin(async move {
             if is_tls(name) {
-                self.tls_client.connect(ReadAhead::new(socket)).await.map(buffered)
+                self.tls_client
+                    .connect(ReadAhead::new(socket))
+                    .await
+                    .map(buffered)
             } else {
-                self.noise.upgrade_outbound(socket, name).await.map(boxed).map_err(io::Error::other)
+                self.noise
+                    .upgrade_outbound(socket, name)
+                    .await
+                    .map(boxed)
+                    .map_err(io::Error::other)
             }
         })
     }

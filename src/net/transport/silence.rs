@@ -29,7 +29,10 @@ pub(super) struct Silence {
 
 impl Silence {
     pub(super) fn new(received: Arc<AtomicBool>) -> Self {
-        Silence { received, unanswered: None }
+        Silence {
+            received,
+            unanswered: None,
+        }
     }
 
     /// Records that a stream is being opened; true when the connection is dead.

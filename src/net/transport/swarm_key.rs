@@ -66,7 +66,10 @@ mod tests {
             ("/key/swarm/psk/1.0.0/", "second line"),
             ("/key/swarm/psk/1.0.0/\n/base16/\n0011", "32 bytes"),
         ] {
-            assert!(wrong.parse::<SwarmKey>().unwrap_err().contains(why), "{wrong}");
+            assert!(
+                wrong.parse::<SwarmKey>().unwrap_err().contains(why),
+                "{wrong}"
+            );
         }
     }
 }

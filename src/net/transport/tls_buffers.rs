@@ -23,13 +23,25 @@ pub(super) struct ReadAhead<C> {
 
 impl<C> ReadAhead<C> {
     pub(super) fn new(socket: C) -> Self {
-        ReadAhead { socket, buffer: Vec::new(), unread: 0..0 }
+        ReadAhead {
+            socket,
+            buffer: Vec::new(),
+            unread: 0..0,
+        }
     }
 }
 
 impl<C: AsyncRead + Unpin> AsyncRead for ReadAhead<C> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
-        let ReadAhead { socket, buffer, unread } = self.get_mut();
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let ReadAhead {
+            socket,
+            buffer,
+            unread,
+        } = self.get_mut();
         if buffer.is_empty() {
             let count = ready!(Pin::new(socket).poll_read(cx, out))?;
             if count == out.len() {
@@ -51,7 +63,11 @@ impl<C: AsyncRead + Unpin> AsyncRead for ReadAhead<C> {
 }
 
 impl<C: AsyncWrite + Unpin> AsyncWrite for ReadAhead<C> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.socket).poll_write(cx, bytes)
     }
 
@@ -80,7 +96,10 @@ pub(super) struct HoldHeader<C> {
 
 impl<C: AsyncWrite + Unpin> HoldHeader<C> {
     pub(super) fn new(tls: C) -> Self {
-        HoldHeader { tls, held: Vec::new() }
+        HoldHeader {
+            tls,
+            held: Vec::new(),
+        }
     }
 
     /// Writes all held bytes, and returns how many of `more` went with them.
@@ -101,13 +120,21 @@ impl<C: AsyncWrite + Unpin> HoldHeader<C> {
 }
 
 impl<C: AsyncRead + Unpin> AsyncRead for HoldHeader<C> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.tls).poll_read(cx, out)
     }
 }
 
 impl<C: AsyncWrite + Unpin> AsyncWrite for HoldHeader<C> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.held.len() + bytes.len() <= HELD_BYTES {
             self.held.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
@@ -141,9 +168,13 @@ mod tests {
         let bytes: Vec<u8> = (0..300_000).map(|at| (at % 251) as u8).collect();
         for capacity in [5, 13, 5_000, 1 << 20] {
             let (near, far) = tokio::io::duplex(capacity);
-            let (mut writer, mut reader) = (HoldHeader::new(near.compat()), ReadAhead::new(far.compat()));
+            let (mut writer, mut reader) =
+                (HoldHeader::new(near.compat()), ReadAhead::new(far.compat()));
             let writing = async {
-                let (mut rest, mut sizes) = (&bytes[..], [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle());
+                let (mut rest, mut sizes) = (
+                    &bytes[..],
+                    [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle(),
+                );
                 while let Some(piece) = rest.split_off(..sizes.next().unwrap()) {
                     writer.write_all(piece).await.unwrap();
                 }

@@ -38,9 +38,15 @@ pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
     let standard = tls::make_client_config(keypair, None).map_err(io::Error::other)?;
     let mut provider = CryptoProvider::clone(standard.crypto_provider());
     if has_aes() {
-        provider.cipher_suites.sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        provider
+            .cipher_suites
+            .sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     }
-    let verifier = Verifier(provider.signature_verification_algorithms.supported_schemes());
+    let verifier = Verifier(
+        provider
+            .signature_verification_algorithms
+            .supported_schemes(),
+    );
     let mut config = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
@@ -55,8 +61,14 @@ pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
 
 /// The peer behind the certificates of a finished handshake.
 pub(super) fn peer(shown: Option<&[CertificateDer<'_>]>) -> io::Result<PeerId> {
-    let Some([only]) = shown else { return Err(io::Error::other("the peer has not sent exactly one certificate")) };
-    Ok(certificate::parse(only).map_err(io::Error::other)?.peer_id())
+    let Some([only]) = shown else {
+        return Err(io::Error::other(
+            "the peer has not sent exactly one certificate",
+        ));
+    };
+    Ok(certificate::parse(only)
+        .map_err(io::Error::other)?
+        .peer_id())
 }
 
 impl TlsClient {
@@ -65,7 +77,10 @@ impl TlsClient {
     }
 
     /// Returns the peer that has proved its key.
-    pub(super) async fn connect<C: AsyncRead + AsyncWrite + Unpin>(&self, io: C) -> io::Result<(PeerId, TlsStream<C>)> {
+    pub(super) async fn connect<C: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        io: C,
+    ) -> io::Result<(PeerId, TlsStream<C>)> {
         // With an address in the name's place no SNI is sent, as the specification demands.
         let stream = self.0.connect(Ipv4Addr::UNSPECIFIED.into(), io).await?;
         Ok((peer(stream.get_ref().1.peer_certificates())?, stream.into()))
@@ -94,7 +109,11 @@ impl ServerCertVerifier for Verifier {
         shown: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let checked = certificate::parse(shown)?.verify_signature(signed.scheme, transcript, signed.signature());
+        let checked = certificate::parse(shown)?.verify_signature(
+            signed.scheme,
+            transcript,
+            signed.signature(),
+        );
         Ok(checked.map(|()| HandshakeSignatureValid::assertion())?)
     }
 
@@ -123,15 +142,33 @@ mod tests {
 
     use super::*;
 
-    async fn dial(chain: &[&CertificateDer<'static>], key: &PrivateKeyDer<'_>) -> io::Result<(PeerId, CipherSuite)> {
+    async fn dial(
+        chain: &[&CertificateDer<'static>],
+        key: &PrivateKeyDer<'_>,
+    ) -> io::Result<(PeerId, CipherSuite)> {
         let mut server = tls::make_server_config(&Keypair::generate_ed25519()).unwrap();
-        let key = server.crypto_provider().key_provider.load_private_key(key.clone_key()).unwrap();
+        let key = server
+            .crypto_provider()
+            .key_provider
+            .load_private_key(key.clone_key())
+            .unwrap();
         let shown = CertifiedKey::new(chain.iter().copied().cloned().collect(), key);
         server.cert_resolver = Arc::new(SingleCertAndKey::from(shown));
-        let (client, (near, far)) = (TlsClient::new(&Keypair::generate_ed25519())?, tokio::io::duplex(1 << 16));
+        let (client, (near, far)) = (
+            TlsClient::new(&Keypair::generate_ed25519())?,
+            tokio::io::duplex(1 << 16),
+        );
         let accepting = TlsAcceptor::from(Arc::new(server)).accept(far.compat());
         let (peer, stream) = tokio::join!(client.connect(near.compat()), accepting).0?;
-        Ok((peer, stream.get_ref().1.negotiated_cipher_suite().unwrap().suite()))
+        Ok((
+            peer,
+            stream
+                .get_ref()
+                .1
+                .negotiated_cipher_suite()
+                .unwrap()
+                .suite(),
+        ))
     }
 
     #[tokio::test]
@@ -145,8 +182,14 @@ mod tests {
 
         let mut changed = good.to_vec();
         *changed.last_mut().unwrap() ^= 1;
-        assert!(dial(&[&changed.into()], &key).await.is_err(), "a damaged certificate");
-        assert!(dial(&[&good], &other_key).await.is_err(), "the certificate of another peer");
+        assert!(
+            dial(&[&changed.into()], &key).await.is_err(),
+            "a damaged certificate"
+        );
+        assert!(
+            dial(&[&good], &other_key).await.is_err(),
+            "the certificate of another peer"
+        );
         assert!(dial(&[&other, &good], &other_key).await.is_err(), "a chain");
     }
 }

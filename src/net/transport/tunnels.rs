@@ -45,7 +45,11 @@ impl Transport for Tunnels {
     type ListenerUpgrade = Ready<io::Result<Stream>>;
     type Dial = Ready<io::Result<Stream>>;
 
-    fn listen_on(&mut self, _: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+    fn listen_on(
+        &mut self,
+        _: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
         Err(TransportError::MultiaddrNotSupported(address))
     }
 
@@ -53,11 +57,20 @@ impl Transport for Tunnels {
         false
     }
 
-    fn dial(&mut self, address: Multiaddr, _: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        self.take(&address).map(|stream| ready(Ok(stream))).ok_or(TransportError::MultiaddrNotSupported(address))
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        _: DialOpts,
+    ) -> Result<Self::Dial, TransportError<io::Error>> {
+        self.take(&address)
+            .map(|stream| ready(Ok(stream)))
+            .ok_or(TransportError::MultiaddrNotSupported(address))
     }
 
-    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+    fn poll(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
         Poll::Pending
     }
 }

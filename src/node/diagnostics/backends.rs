@@ -50,7 +50,15 @@ type Checked = Result<Finding, DiagnosisError>;
 impl Backend {
     /// A backend whose state needs no check.
     pub fn known(name: &str, works: bool, detail: String) -> Backend {
-        Backend::new(name, if works { Finding::Works(detail) } else { Finding::Fails(detail) }, Duration::ZERO)
+        Backend::new(
+            name,
+            if works {
+                Finding::Works(detail)
+            } else {
+                Finding::Fails(detail)
+            },
+            Duration::ZERO,
+        )
     }
 
     fn new(name: &str, finding: Finding, took: Duration) -> Backend {
@@ -59,7 +67,12 @@ impl Backend {
             Finding::Idle(detail) => ("idle", detail.to_owned()),
             Finding::Fails(detail) => ("failed", detail),
         };
-        Backend { name: name.to_owned(), status: status.to_owned(), detail, time_ms: took.as_millis() as u64 }
+        Backend {
+            name: name.to_owned(),
+            status: status.to_owned(),
+            detail,
+            time_ms: took.as_millis() as u64,
+        }
     }
 
     pub fn has_failed(&self) -> bool {
@@ -81,7 +94,9 @@ impl Node {
         for service in &services {
             checks.push(check(
                 service.endpoint.origin(),
-                probe(online, service).map(|found| found.map(Finding::Works)).boxed(),
+                probe(online, service)
+                    .map(|found| found.map(Finding::Works))
+                    .boxed(),
             ));
         }
         Ok(join_all(checks).await)
@@ -103,18 +118,23 @@ impl Node {
             "dht" => {
                 online.net.dht().bootstrap().await.map_err(failed)?;
                 online.routing.reprovide();
-                Ok("the routing table is refreshed, and all roots are being announced again".into())
+                Ok(
+                    "the routing table is refreshed, and all roots are being announced again"
+                        .into(),
+                )
             }
             "cluster" => {
                 online.cluster.retry_pins().await.map_err(failed)?;
                 Ok("all members try their failed copies again".into())
             }
-            "storage" => Err(invalid("the storage restarts only with the daemon; 'ipfs-kit repo verify' checks it")),
+            "storage" => Err(invalid(
+                "the storage restarts only with the daemon; 'ipfs-kit repo verify' checks it",
+            )),
             _ => match id_text::decode(name) {
                 Ok(peer) => reconnect(online, peer).await,
-                Err(_) => {
-                    Err(invalid(format!("there is no backend '{name:.80}'; 'ipfs-kit backend health' lists them")))
-                }
+                Err(_) => Err(invalid(format!(
+                    "there is no backend '{name:.80}'; 'ipfs-kit backend health' lists them"
+                ))),
             },
         }
     }
@@ -136,24 +156,38 @@ async fn storage(repo: &Repo) -> Checked {
         let mut file = tempfile::tempfile_in(scratch)?;
         file.write_all(&[0; 4096]).and_then(|()| file.sync_data())
     });
-    probe.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
-    let below_limit = blocks.limit().unwrap_or(u64::MAX).saturating_sub(blocks.stat().disk_bytes);
+    probe
+        .await
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(failed)?;
+    let below_limit = blocks
+        .limit()
+        .unwrap_or(u64::MAX)
+        .saturating_sub(blocks.stat().disk_bytes);
     Ok(match below_limit.min(repo.free_bytes().map_err(failed)?) {
-        ..MIN_ROOM_BYTES => {
-            Finding::Fails("it is full; run 'ipfs-kit repo gc', raise storage.max or free the disk".into())
-        }
+        ..MIN_ROOM_BYTES => Finding::Fails(
+            "it is full; run 'ipfs-kit repo gc', raise storage.max or free the disk".into(),
+        ),
         room => Finding::Works(format!("a write was synced; room for {} MiB", room >> 20)),
     })
 }
 
 async fn swarm(Online { net, routing, .. }: &Online) -> Checked {
     let connected = net.peers().connected();
-    let expects_peers = !net.discovery().bootstrap_peers().is_empty() || !net.discovery().peering().is_empty();
-    let usable = connected.iter().filter(|info| routing.usable(&info.peer)).count();
+    let expects_peers =
+        !net.discovery().bootstrap_peers().is_empty() || !net.discovery().peering().is_empty();
+    let usable = connected
+        .iter()
+        .filter(|info| routing.usable(&info.peer))
+        .count();
     Ok(match connected.len() {
-        0 if expects_peers => Finding::Fails("no bootstrap or peering peer is reached; see 'ipfs-kit doctor'".into()),
+        0 if expects_peers => {
+            Finding::Fails("no bootstrap or peering peer is reached; see 'ipfs-kit doctor'".into())
+        }
         0 => Finding::Idle("no peer is connected"),
-        _ if usable == 0 => Finding::Fails("all connected peers have failed lately; see 'ipfs-kit route stats'".into()),
+        _ if usable == 0 => Finding::Fails(
+            "all connected peers have failed lately; see 'ipfs-kit route stats'".into(),
+        ),
         all => Finding::Works(format!("{usable} of {all} connected peers are usable")),
     })
 }
@@ -162,10 +196,18 @@ async fn dht(Online { net, .. }: &Online) -> Checked {
     if net.dht().is_alone() {
         return Ok(Finding::Idle("no DHT server is known"));
     }
-    Ok(match net.dht().closest_peers(&net.local_peer().to_bytes()).await.map_err(failed)?.len() {
-        0 => Finding::Fails("no DHT server answers".into()),
-        servers => Finding::Works(format!("servers found by a lookup: {servers}")),
-    })
+    Ok(
+        match net
+            .dht()
+            .closest_peers(&net.local_peer().to_bytes())
+            .await
+            .map_err(failed)?
+            .len()
+        {
+            0 => Finding::Fails("no DHT server answers".into()),
+            servers => Finding::Works(format!("servers found by a lookup: {servers}")),
+        },
+    )
 }
 
 async fn cluster(online: &Online) -> Checked {
@@ -183,11 +225,16 @@ async fn cluster(online: &Online) -> Checked {
 async fn probe(online: &Online, service: &Service) -> Result<String, DiagnosisError> {
     let kind = service.kind;
     let problem = match online.exchange.http().probe(service).await {
-        Ok(_) if online.routing.usable(&service.endpoint.id()) => return Ok(format!("the {kind} answers")),
+        Ok(_) if online.routing.usable(&service.endpoint.id()) => {
+            return Ok(format!("the {kind} answers"));
+        }
         Ok(_) => "it answers, but is banned; see 'ipfs-kit route stats'".to_owned(),
         Err(failure) => failure.to_string(),
     };
-    Err(DiagnosisError { kind: Kind::Offline, message: format!("the {kind}: {problem}") })
+    Err(DiagnosisError {
+        kind: Kind::Offline,
+        message: format!("the {kind}: {problem}"),
+    })
 }
 
 /// This observation ends a backoff and leaves score and ban as they are.
@@ -200,16 +247,28 @@ async fn restart_swarm(online: &Online) -> String {
     let (peers, discovery) = (online.net.peers(), online.net.discovery());
     let mut waiting = online.routing.scores();
     waiting.retain(|(_, score)| score.retry_at_ms.is_some());
-    waiting.iter().for_each(|(peer, _)| end_backoff(online, *peer));
-    let bootstrap = discovery.bootstrap_peers().into_iter().map(|address| peers.connect(address).map(drop).boxed());
-    let peering =
-        discovery.peering().into_iter().map(|(peer, addrs)| peers.connect_peer(peer, addrs).map(drop).boxed());
+    waiting
+        .iter()
+        .for_each(|(peer, _)| end_backoff(online, *peer));
+    let bootstrap = discovery
+        .bootstrap_peers()
+        .into_iter()
+        .map(|address| peers.connect(address).map(drop).boxed());
+    let peering = discovery
+        .peering()
+        .into_iter()
+        .map(|(peer, addrs)| peers.connect_peer(peer, addrs).map(drop).boxed());
     let dials: Vec<BoxFuture<'_, ()>> = bootstrap.chain(peering).collect();
     let dialled = dials.len();
-    let dialling = stream::iter(dials).buffer_unordered(CONCURRENT_DIALS).count().boxed();
+    let dialling = stream::iter(dials)
+        .buffer_unordered(CONCURRENT_DIALS)
+        .count()
+        .boxed();
     let _ = tokio::time::timeout(LIMIT, dialling).await;
     let (ended, connected) = (waiting.len(), peers.connected().len());
-    format!("backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; peers connected: {connected}")
+    format!(
+        "backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; peers connected: {connected}"
+    )
 }
 
 async fn reconnect(online: &Online, peer: PeerId) -> Result<String, DiagnosisError> {
@@ -217,9 +276,12 @@ async fn reconnect(online: &Online, peer: PeerId) -> Result<String, DiagnosisErr
     let mut events = peers.subscribe();
     peers.disconnect(peer);
     let closed = async {
-        while peers.is_connected(&peer) && events.recv().await.is_ok_and(|event| event != PeerEvent::Disconnected(peer))
-        {
-        }
+        while peers.is_connected(&peer)
+            && events
+                .recv()
+                .await
+                .is_ok_and(|event| event != PeerEvent::Disconnected(peer))
+        {}
     };
     let _ = tokio::time::timeout(LIMIT, closed).await;
     online.net.dht().connect(peer).await.map_err(failed)?;

@@ -43,7 +43,10 @@ pub(crate) struct BenchmarkOptions {
 
 impl Default for BenchmarkOptions {
     fn default() -> Self {
-        BenchmarkOptions { duration: 10.0, workers: 0 }
+        BenchmarkOptions {
+            duration: 10.0,
+            workers: 0,
+        }
     }
 }
 
@@ -91,11 +94,17 @@ struct Run {
 
 impl Node {
     /// Runs the benchmark. Dropping the future ends it and removes its files.
-    pub(crate) async fn benchmark(&self, options: BenchmarkOptions) -> Result<Benchmark, DiagnosisError> {
+    pub(crate) async fn benchmark(
+        &self,
+        options: BenchmarkOptions,
+    ) -> Result<Benchmark, DiagnosisError> {
         if !(0.1..=3600.0).contains(&options.duration) || options.workers > MAX_WORKERS {
-            return Err(invalid(format!("a benchmark takes from 100ms to 1h, with up to {MAX_WORKERS} workers")));
+            return Err(invalid(format!(
+                "a benchmark takes from 100ms to 1h, with up to {MAX_WORKERS} workers"
+            )));
         }
-        let folder = tempfile::tempdir_in(self.repo().scratch().map_err(failed)?).map_err(failed)?;
+        let folder =
+            tempfile::tempdir_in(self.repo().scratch().map_err(failed)?).map_err(failed)?;
         let (tasks, (done, outcome)) = (self.tasks().child(), oneshot::channel());
         let _unfinished = tasks.stop_on_drop();
         let running = async move {
@@ -104,22 +113,42 @@ impl Node {
             let _ = done.send(outcome);
         };
         // The span tells the temporary nodes' lines in the log from this node's.
-        self.tasks().spawn_graceful("benchmark", running.instrument(tracing::info_span!("benchmark")));
+        self.tasks().spawn_graceful(
+            "benchmark",
+            running.instrument(tracing::info_span!("benchmark")),
+        );
         outcome.await.map_err(interrupted)?
     }
 }
 
 fn interrupted(_: oneshot::error::RecvError) -> DiagnosisError {
-    DiagnosisError { kind: Kind::Offline, message: "the benchmark was interrupted, because the node stops".into() }
+    DiagnosisError {
+        kind: Kind::Offline,
+        message: "the benchmark was interrupted, because the node stops".into(),
+    }
 }
 
-async fn run_in(folder: &Path, options: BenchmarkOptions, tasks: Tasks) -> Result<Benchmark, DiagnosisError> {
+async fn run_in(
+    folder: &Path,
+    options: BenchmarkOptions,
+    tasks: Tasks,
+) -> Result<Benchmark, DiagnosisError> {
     let loopback = Multiaddr::from(Ipv4Addr::LOCALHOST).with(Protocol::Tcp(0));
-    let start = |name: &str| Node::builder().repo(folder.join(name)).swarm(vec![loopback.clone()]).start();
+    let start = |name: &str| {
+        Node::builder()
+            .repo(folder.join(name))
+            .swarm(vec![loopback.clone()])
+            .start()
+    };
     let holder = start("holder").await.map_err(failed)?;
     let _stops_on_error = holder.tasks().stop_on_drop();
     let fetcher = start("fetcher").await.map_err(failed)?;
-    let run = Arc::new(Run { holder, fetcher, added: Mutex::default(), tasks });
+    let run = Arc::new(Run {
+        holder,
+        fetcher,
+        added: Mutex::default(),
+        tasks,
+    });
     let outcome = run.measure_all(options).await;
     run.tasks.stop();
     tokio::join!(run.holder.stop(), run.fetcher.stop());
@@ -127,21 +156,48 @@ async fn run_in(folder: &Path, options: BenchmarkOptions, tasks: Tasks) -> Resul
 }
 
 impl Run {
-    async fn measure_all(self: &Arc<Self>, options: BenchmarkOptions) -> Result<Benchmark, DiagnosisError> {
+    async fn measure_all(
+        self: &Arc<Self>,
+        options: BenchmarkOptions,
+    ) -> Result<Benchmark, DiagnosisError> {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-        let workers = if options.workers == 0 { cores() } else { options.workers };
+        let workers = if options.workers == 0 {
+            cores()
+        } else {
+            options.workers
+        };
         let (began, whole) = (time::now(), Duration::from_secs_f64(options.duration));
         let room = MAX_BYTES.min(self.holder.repo().free_bytes().map_err(failed)? / DISK_SHARE);
-        let hash = self.measure(Operation::Hash, workers, whole / 4, u64::MAX).await?;
-        let add = self.measure(Operation::Add, workers, whole / 4, (room / FILE_BYTES).max(1)).await?;
+        let hash = self
+            .measure(Operation::Hash, workers, whole / 4, u64::MAX)
+            .await?;
+        let add = self
+            .measure(
+                Operation::Add,
+                workers,
+                whole / 4,
+                (room / FILE_BYTES).max(1),
+            )
+            .await?;
         let peers = self.fetcher.online().map_err(failed)?.net.peers();
         peers.add_address(self.holder.peer_id(), self.holder.swarm_addresses());
-        peers.connect_peer(self.holder.peer_id(), Vec::new()).await.map_err(failed)?;
-        let fetch = self.measure(Operation::Fetch, workers, whole / 4, add.operations).await?;
+        peers
+            .connect_peer(self.holder.peer_id(), Vec::new())
+            .await
+            .map_err(failed)?;
+        let fetch = self
+            .measure(Operation::Fetch, workers, whole / 4, add.operations)
+            .await?;
         // It also gets the time of those that ran out of files.
         let left = whole.saturating_sub(began.elapsed()).max(whole / 4);
-        let cat = self.measure(Operation::Cat, workers, left, u64::MAX).await?;
-        Ok(Benchmark { workers, file_bytes: FILE_BYTES, results: vec![hash, add, fetch, cat] })
+        let cat = self
+            .measure(Operation::Cat, workers, left, u64::MAX)
+            .await?;
+        Ok(Benchmark {
+            workers,
+            file_bytes: FILE_BYTES,
+            results: vec![hash, add, fetch, cat],
+        })
     }
 
     /// Repeats an operation for `duration`: at least once, and `most` times at most.
@@ -168,15 +224,22 @@ impl Run {
                     tokio::task::yield_now().await;
                 }
             };
-            self.tasks.spawn("benchmark worker", repeating.map(|result| drop(done.send(result))));
+            self.tasks.spawn(
+                "benchmark worker",
+                repeating.map(|result| drop(done.send(result))),
+            );
             outcome
         };
         let mut all = Latencies::default();
-        for latencies in try_join_all((0..workers).map(spawn)).await.map_err(interrupted)? {
+        for latencies in try_join_all((0..workers).map(spawn))
+            .await
+            .map_err(interrupted)?
+        {
             all.merge(&latencies?);
         }
         let seconds = began.elapsed().as_secs_f64();
-        let [p50_ms, p99_ms] = [50, 99].map(|percent| all.percentile(percent).as_micros() as f64 / 1e3);
+        let [p50_ms, p99_ms] =
+            [50, 99].map(|percent| all.percentile(percent).as_micros() as f64 / 1e3);
         let (operation, operations) = (format!("{operation:?}").to_lowercase(), all.count());
         Ok(Measurement {
             operation,
@@ -191,8 +254,17 @@ impl Run {
     async fn perform(&self, operation: Operation, number: u64) -> Result<(), ContentError> {
         let added = || self.added.lock().unwrap_or_else(PoisonError::into_inner);
         let add = |only_hash: bool| {
-            let file = number.to_be_bytes().repeat(FILE_BYTES as usize / size_of::<u64>());
-            self.holder.content().add_bytes(file, AddOptions { only_hash, pin: !only_hash, ..AddOptions::default() })
+            let file = number
+                .to_be_bytes()
+                .repeat(FILE_BYTES as usize / size_of::<u64>());
+            self.holder.content().add_bytes(
+                file,
+                AddOptions {
+                    only_hash,
+                    pin: !only_hash,
+                    ..AddOptions::default()
+                },
+            )
         };
         let cid = || {
             let added = added();
@@ -201,8 +273,18 @@ impl Run {
         match operation {
             Operation::Hash => add(true).await.map(drop),
             Operation::Add => add(false).await.map(|file| added().push(file.cid)),
-            Operation::Fetch => self.fetcher.content().cat_all(cid(), FILE_BYTES).await.map(drop),
-            Operation::Cat => self.holder.content().cat_all(cid(), FILE_BYTES).await.map(drop),
+            Operation::Fetch => self
+                .fetcher
+                .content()
+                .cat_all(cid(), FILE_BYTES)
+                .await
+                .map(drop),
+            Operation::Cat => self
+                .holder
+                .content()
+                .cat_all(cid(), FILE_BYTES)
+                .await
+                .map(drop),
         }
     }
 }

@@ -25,9 +25,15 @@ impl HasKind for DiagnosisError {
 }
 
 fn failed(error: impl HasKind) -> DiagnosisError {
-    DiagnosisError { kind: error.kind(), message: error.to_string() }
+    DiagnosisError {
+        kind: error.kind(),
+        message: error.to_string(),
+    }
 }
 
 fn invalid(message: impl Into<String>) -> DiagnosisError {
-    DiagnosisError { kind: Kind::Invalid, message: message.into() }
+    DiagnosisError {
+        kind: Kind::Invalid,
+        message: message.into(),
+    }
 }

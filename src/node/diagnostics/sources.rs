@@ -63,7 +63,11 @@ pub(crate) struct RouteStats {
 
 impl Node {
     /// Searches the sources of `cid` for up to `limit`, and fetches nothing. Those known to have it come before guesses.
-    pub(crate) async fn rank_sources(&self, cid: Cid, limit: Duration) -> Result<ContentRoute, NodeError> {
+    pub(crate) async fn rank_sources(
+        &self,
+        cid: Cid,
+        limit: Duration,
+    ) -> Result<ContentRoute, NodeError> {
         let online = self.online()?;
         let mut found = BTreeMap::<PeerId, Vec<&str>>::new();
         let searching = async {
@@ -80,14 +84,34 @@ impl Node {
         let mut peers: Vec<PeerId> = found.keys().copied().collect();
         online.routing.rank(&mut peers);
         peers.sort_by_cached_key(|peer| (!online.routing.usable(peer), found[peer].is_empty()));
-        let described = |peer| source(online, peer, if found[&peer].is_empty() { &[GUESS] } else { &found[&peer][..] });
+        let described = |peer| {
+            source(
+                online,
+                peer,
+                if found[&peer].is_empty() {
+                    &[GUESS]
+                } else {
+                    &found[&peer][..]
+                },
+            )
+        };
         let sources = peers.into_iter().map(described).collect();
-        Ok(ContentRoute { cid: cid.to_string(), local: self.repo().blocks().has(&cid).await?, complete, sources })
+        Ok(ContentRoute {
+            cid: cid.to_string(),
+            local: self.repo().blocks().has(&cid).await?,
+            complete,
+            sources,
+        })
     }
 
     pub(crate) fn route_stats(&self) -> Result<RouteStats, NodeError> {
         let online = self.online()?;
-        let mut peers: Vec<PeerId> = online.routing.scores().into_iter().map(|(peer, _)| peer).collect();
+        let mut peers: Vec<PeerId> = online
+            .routing
+            .scores()
+            .into_iter()
+            .map(|(peer, _)| peer)
+            .collect();
         online.routing.rank(&mut peers);
         let received = online.exchange.stat();
         Ok(RouteStats {
@@ -96,47 +120,91 @@ impl Node {
             blocks_received: received.blocks_received,
             bytes_received: received.bytes_received,
             duplicate_blocks: received.duplicate_blocks,
-            sources: peers.into_iter().map(|peer| source(online, peer, &[])).collect(),
+            sources: peers
+                .into_iter()
+                .map(|peer| source(online, peer, &[]))
+                .collect(),
         })
     }
 }
 
 /// Peers that may have `cid`, each as often as there is a reason.
 async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'static str)> {
-    let candidates = ReceiverStream::new(online.routing.find(&cid)).map(|candidate| match candidate.source {
-        CandidateSource::Dht { .. } => (candidate.peer, ANNOUNCED),
-        CandidateSource::Hint => (candidate.peer, "was named as a holder"),
-        CandidateSource::Connected => (candidate.peer, GUESS),
-    });
+    let candidates =
+        ReceiverStream::new(online.routing.find(&cid)).map(|candidate| match candidate.source {
+            CandidateSource::Dht { .. } => (candidate.peer, ANNOUNCED),
+            CandidateSource::Hint => (candidate.peer, "was named as a holder"),
+            CandidateSource::Connected => (candidate.peer, GUESS),
+        });
     // That search names each peer once, and so hides the records of those that have delivered before.
-    let records = online.net.dht().find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS).await;
+    let records = online
+        .net
+        .dht()
+        .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
+        .await;
     let records = ReceiverStream::new(records).map(|record| (record.peer, ANNOUNCED));
     let holders = online.cluster.pin_status(cid).map(|status| {
-        let mut copies = status.ok().flatten().map(|status| status.replicas).unwrap_or_default();
+        let mut copies = status
+            .ok()
+            .flatten()
+            .map(|status| status.replicas)
+            .unwrap_or_default();
         copies.retain(|copy| copy.state == "pinned");
         stream::iter(copies).map(|copy| (copy.peer, "holds the cluster's copy"))
     });
-    stream::select_all([candidates.boxed(), records.boxed(), holders.flatten_stream().boxed(), over_http(online, cid)])
-        .boxed()
+    stream::select_all([
+        candidates.boxed(),
+        records.boxed(),
+        holders.flatten_stream().boxed(),
+        over_http(online, cid),
+    ])
+    .boxed()
 }
 
 /// The providers that routers name, and the operator's gateways. Those are not asked, since they would fetch the content.
 fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'static str)> {
     let http = online.exchange.http();
-    let gateways: Vec<_> = http.options().gateways.iter().map(|gateway| (gateway.id(), GUESS)).collect();
-    let named = http.providers_at_routers(&cid).take(MAX_PROVIDERS).map(move |record| {
-        let endpoint = record.addrs.iter().find_map(|address| http.provider_at(address));
-        (endpoint.map_or(record.peer, |endpoint| endpoint.id()), "is named by a router")
-    });
+    let gateways: Vec<_> = http
+        .options()
+        .gateways
+        .iter()
+        .map(|gateway| (gateway.id(), GUESS))
+        .collect();
+    let named = http
+        .providers_at_routers(&cid)
+        .take(MAX_PROVIDERS)
+        .map(move |record| {
+            let endpoint = record
+                .addrs
+                .iter()
+                .find_map(|address| http.provider_at(address));
+            (
+                endpoint.map_or(record.peer, |endpoint| endpoint.id()),
+                "is named by a router",
+            )
+        });
     stream::iter(gateways).chain(named).boxed()
 }
 
 fn source(online: &Online, peer: PeerId, why: &[&str]) -> Source {
     let score = online.routing.score(&peer);
-    let connected = online.net.peers().is_connected(&peer).then_some("connected");
-    let reasons = why.iter().copied().chain(connected).map(str::to_owned).chain(score.reasons(time::unix_ms()));
+    let connected = online
+        .net
+        .peers()
+        .is_connected(&peer)
+        .then_some("connected");
+    let reasons = why
+        .iter()
+        .copied()
+        .chain(connected)
+        .map(str::to_owned)
+        .chain(score.reasons(time::unix_ms()));
     Source {
-        id: online.exchange.http().describe(&peer).unwrap_or_else(|| peer.to_string()),
+        id: online
+            .exchange
+            .http()
+            .describe(&peer)
+            .unwrap_or_else(|| peer.to_string()),
         score: (score.value * 1000.0).round() / 1000.0,
         usable: online.routing.usable(&peer),
         reasons: reasons.collect(),

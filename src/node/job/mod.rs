@@ -37,10 +37,26 @@ pub struct JobProgress {
 impl JobProgress {
     /// That of the first stage that runs.
     pub(crate) fn of(stages: &[JobStage]) -> Option<Self> {
-        let number = stages.iter().position(|stage| stage.state == JobState::Running);
+        let number = stages
+            .iter()
+            .position(|stage| stage.state == JobState::Running);
         let number = number.or_else(|| stages.iter().rposition(|stage| stage.state.has_ended()))?;
-        let JobStage { over, tasks, ended, seconds_left, waiting, .. } = stages[number].clone();
-        Some(JobProgress { stage: number + 1, over: over?, tasks, ended, seconds_left, waiting })
+        let JobStage {
+            over,
+            tasks,
+            ended,
+            seconds_left,
+            waiting,
+            ..
+        } = stages[number].clone();
+        Some(JobProgress {
+            stage: number + 1,
+            over: over?,
+            tasks,
+            ended,
+            seconds_left,
+            waiting,
+        })
     }
 }
 
@@ -58,7 +74,9 @@ pub enum JobError {
     #[error(transparent)]
     Node(#[from] NodeError),
     /// A stage after the first cannot run.
-    #[error("{error}; the results of the stage before are pinned, and '--over {before}' continues with them")]
+    #[error(
+        "{error}; the results of the stage before are pinned, and '--over {before}' continues with them"
+    )]
     Stage {
         /// The folder with the results of the stage before.
         before: Box<Cid>,
@@ -90,7 +108,10 @@ fn public(error: Error) -> JobError {
         Error::ResultsLost => public(Error::refused(error.kind(), error.to_string())),
         Error::Content(error) => error.into(),
         Error::Cluster(error) => (*error).into(),
-        Error::Stage { before, error } => JobError::Stage { before, error: Box::new(public(*error)) },
+        Error::Stage { before, error } => JobError::Stage {
+            before,
+            error: Box::new(public(*error)),
+        },
     }
 }
 
@@ -100,7 +121,11 @@ impl Node {
     ///
     /// # Errors
     /// See [`JobError`].
-    pub async fn run_job(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
+    pub async fn run_job(
+        &self,
+        job: &Job,
+        progress: &watch::Sender<JobProgress>,
+    ) -> Result<JobOutput, JobError> {
         Self::run_job_on(self.jobs()?, job, progress).await
     }
 
@@ -124,6 +149,8 @@ impl Node {
     }
 
     pub(crate) fn jobs(&self) -> Result<&Jobs, NodeError> {
-        self.inner.jobs.as_ref().ok_or_else(|| NodeError::Offline { repo: self.config().repo.clone() })
+        self.inner.jobs.as_ref().ok_or_else(|| NodeError::Offline {
+            repo: self.config().repo.clone(),
+        })
     }
 }

@@ -36,10 +36,21 @@ type Attempts = mpsc::Receiver<(TaskId, oneshot::Sender<()>)>;
 /// A cluster of one node, a job of one [`Gated`] task, and its attempts.
 async fn gated_job(folder: &tempfile::TempDir) -> (Node, Job, Attempts) {
     let (handler, attempts) = mpsc::channel(64);
-    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-    let node = builder.task_handler("gated", Gated(handler)).start().await.unwrap();
+    let builder = Node::builder()
+        .repo(folder.path())
+        .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder
+        .task_handler("gated", Gated(handler))
+        .start()
+        .await
+        .unwrap();
     node.online().unwrap().cluster.init().await.unwrap();
-    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
+    let list = node
+        .content()
+        .add_bytes("one line\n", AddOptions::default())
+        .await
+        .unwrap()
+        .cid;
     (node, Job::new("gated", list), attempts)
 }
 
@@ -74,25 +85,54 @@ async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
 async fn an_expired_task_is_submitted_again() {
     let (output, ran) = run_with_jumps(&[2]).await;
     assert!(output.failed.is_empty(), "{output:?}");
-    assert!(matches!(ran[..], [first, second] if first != second), "{ran:?}");
+    assert!(
+        matches!(ran[..], [first, second] if first != second),
+        "{ran:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_that_expires_twice_has_failed() {
     let (output, ran) = run_with_jumps(&[2, 27]).await;
-    let failed: Vec<_> = output.failed.iter().map(|task| (task.id.clone(), &task.error[..])).collect();
+    let failed: Vec<_> = output
+        .failed
+        .iter()
+        .map(|task| (task.id.clone(), &task.error[..]))
+        .collect();
     assert_eq!(ran.len(), 2);
-    assert_eq!(failed, [(Some(ran[1].to_string()), "its time was over before it was done")]);
+    assert_eq!(
+        failed,
+        [(
+            Some(ran[1].to_string()),
+            "its time was over before it was done"
+        )]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
     let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::channel(4));
-    let builder = || Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-    let node = builder().task_handler("gated", Gated(handler)).start().await.unwrap();
+    let builder = || {
+        Node::builder()
+            .repo(folder.path())
+            .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
+    };
+    let node = builder()
+        .task_handler("gated", Gated(handler))
+        .start()
+        .await
+        .unwrap();
     node.online().unwrap().cluster.init().await.unwrap();
-    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
-    let (job, (progress, _)) = (Job::new("gated", list), watch::channel(JobProgress::default()));
+    let list = node
+        .content()
+        .add_bytes("one line\n", AddOptions::default())
+        .await
+        .unwrap()
+        .cid;
+    let (job, (progress, _)) = (
+        Job::new("gated", list),
+        watch::channel(JobProgress::default()),
+    );
     let (output, task) = tokio::join!(node.run_job(&job, &progress), async {
         let (task, _gate) = attempts.recv().await.unwrap();
         node.stop().await;
@@ -102,57 +142,127 @@ async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
     drop(node);
 
     let node = builder().start().await.unwrap();
-    assert_eq!(node.online().unwrap().cluster.task(task).await.unwrap().state, TaskState::Cancelled);
+    assert_eq!(
+        node.online()
+            .unwrap()
+            .cluster
+            .task(task)
+            .await
+            .unwrap()
+            .state,
+        TaskState::Cancelled
+    );
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_result_of_one_entry_has_its_name() {
     let folder = tempfile::tempdir().unwrap();
-    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let builder = Node::builder()
+        .repo(folder.path())
+        .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let node = builder.start().await.unwrap();
     let mut entries = Vec::new();
     // As the results of a stage before.
     for name in ["a", "b", "result-0"] {
-        let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
+        let file = node
+            .content()
+            .add_bytes(name, AddOptions::default())
+            .await
+            .unwrap()
+            .cid;
         entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
     }
-    let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
+    let (over, _) = node
+        .content()
+        .put_directory(&entries, &node.config().import)
+        .await
+        .unwrap();
     let mut job = Job::new("word-count", over);
     (job.parallel, job.chunk) = (Some(0), std::num::NonZeroUsize::new(2));
-    let output = node.run_job(&job, &watch::channel(JobProgress::default()).0).await.unwrap();
-    let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
-    assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"result-0"[..], b"result-0_"]);
+    let output = node
+        .run_job(&job, &watch::channel(JobProgress::default()).0)
+        .await
+        .unwrap();
+    let results = node
+        .content()
+        .directory_links(output.cid.parse().unwrap())
+        .await
+        .unwrap();
+    assert_eq!(
+        results
+            .iter()
+            .map(|entry| &entry.name[..])
+            .collect::<Vec<_>>(),
+        [&b"result-0"[..], b"result-0_"]
+    );
     node.stop().await;
 }
 
 /// A leecher in the cluster of `master`.
 async fn leecher_of(master: &Node, folder: &tempfile::TempDir) -> Node {
-    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let builder = Node::builder()
+        .repo(folder.path())
+        .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let (leecher, master) = (builder.start().await.unwrap(), master.online().unwrap());
-    let token = master.cluster.token_create(Role::Leecher, LIMIT).await.unwrap();
-    leecher.online().unwrap().cluster.join(master.net.peers().listen_addrs(), &token, Role::Leecher).await.unwrap();
+    let token = master
+        .cluster
+        .token_create(Role::Leecher, LIMIT)
+        .await
+        .unwrap();
+    leecher
+        .online()
+        .unwrap()
+        .cluster
+        .join(master.net.peers().listen_addrs(), &token, Role::Leecher)
+        .await
+        .unwrap();
     leecher
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_waits_for_its_masters_and_says_so() {
-    let (folders, (progress, mut reported)) =
-        ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::channel(JobProgress::default()));
+    let (folders, (progress, mut reported)) = (
+        [(); 2].map(|()| tempfile::tempdir().unwrap()),
+        watch::channel(JobProgress::default()),
+    );
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
     let node = leecher_of(&master, &folders[1]).await;
-    node.content().fetch(&job.over.parse().unwrap()).await.unwrap();
+    node.content()
+        .fetch(&job.over.parse().unwrap())
+        .await
+        .unwrap();
     let peers = master.online().unwrap().net.peers();
     peers.block(node.peer_id());
-    poll("the cut", async || (!peers.is_connected(&node.peer_id())).then_some(())).await;
+    poll("the cut", async || {
+        (!peers.is_connected(&node.peer_id())).then_some(())
+    })
+    .await;
     let steer = async {
-        reported.wait_for(|now| now.waiting.as_ref().is_some_and(|why| why.contains("no leader"))).await.unwrap();
+        reported
+            .wait_for(|now| {
+                now.waiting
+                    .as_ref()
+                    .is_some_and(|why| why.contains("no leader"))
+            })
+            .await
+            .unwrap();
         peers.unblock(node.peer_id());
         attempts.recv().await.unwrap().1.send(()).unwrap();
     };
-    let run = async { assert!(node.run_job(&job, &progress).await.unwrap().failed.is_empty()) };
-    tokio::time::timeout(2 * LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
+    let run = async {
+        assert!(
+            node.run_job(&job, &progress)
+                .await
+                .unwrap()
+                .failed
+                .is_empty()
+        )
+    };
+    tokio::time::timeout(2 * LIMIT, async { tokio::join!(run, steer) })
+        .await
+        .unwrap();
     assert!(attempts.is_empty());
     node.stop().await;
     master.stop().await;
@@ -161,24 +271,58 @@ async fn a_job_waits_for_its_masters_and_says_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_waits_for_its_quota_and_says_so() {
-    let (folders, (progress, mut reported)) =
-        ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::channel(JobProgress::default()));
+    let (folders, (progress, mut reported)) = (
+        [(); 2].map(|()| tempfile::tempdir().unwrap()),
+        watch::channel(JobProgress::default()),
+    );
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
-    master.online().unwrap().cluster.set_setting("tasks.per_author", "1").await.unwrap();
+    master
+        .online()
+        .unwrap()
+        .cluster
+        .set_setting("tasks.per_author", "1")
+        .await
+        .unwrap();
     let node = leecher_of(&master, &folders[1]).await;
     let cluster = &node.online().unwrap().cluster;
-    let submit = async |kind, limit| cluster.submit(kind, None, [].into(), Via::Direct, limit).await;
+    let submit = async |kind, limit| {
+        cluster
+            .submit(kind, None, [].into(), Via::Direct, limit)
+            .await
+    };
     submit("gated", LIMIT).await.unwrap();
-    let refusal = async || submit("noop", Duration::from_secs(1)).await.err().filter(|e| e.kind() == Kind::Busy);
+    let refusal = async || {
+        submit("noop", Duration::from_secs(1))
+            .await
+            .err()
+            .filter(|e| e.kind() == Kind::Busy)
+    };
     poll("the quota is used up", refusal).await;
     let steer = async {
-        reported.wait_for(|now| now.waiting.as_ref().is_some_and(|why| why.contains("per_author"))).await.unwrap();
+        reported
+            .wait_for(|now| {
+                now.waiting
+                    .as_ref()
+                    .is_some_and(|why| why.contains("per_author"))
+            })
+            .await
+            .unwrap();
         for _ in 0..2 {
             attempts.recv().await.unwrap().1.send(()).unwrap();
         }
     };
-    let run = async { assert!(node.run_job(&job, &progress).await.unwrap().failed.is_empty()) };
-    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
+    let run = async {
+        assert!(
+            node.run_job(&job, &progress)
+                .await
+                .unwrap()
+                .failed
+                .is_empty()
+        )
+    };
+    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) })
+        .await
+        .unwrap();
     node.stop().await;
     master.stop().await;
 }
@@ -189,9 +333,13 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
     poll("records can be pruned", async || {
-        cluster.submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT).await.unwrap();
+        cluster
+            .submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT)
+            .await
+            .unwrap();
         let state = cluster.raft().unwrap().state().clone();
-        (state.can_prune(u64::MAX).unwrap() && state.meta().unwrap().tasks > PRUNE_ABOVE).then_some(())
+        (state.can_prune(u64::MAX).unwrap() && state.meta().unwrap().tasks > PRUNE_ABOVE)
+            .then_some(())
     })
     .await;
     let mut running = Box::pin(node.run_job(&job, &progress));
@@ -200,12 +348,17 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
         attempt = attempts.recv() => attempt.unwrap(),
     };
     open.send(()).unwrap();
-    poll("it is completed", async || cluster.task(task).await.unwrap().result).await;
+    poll("it is completed", async || {
+        cluster.task(task).await.unwrap().result
+    })
+    .await;
     cluster.set_clock_wrong(HOUR_MS / 10);
     poll("it is pruned", async || cluster.task(task).await.err()).await;
     let run = async { assert!(running.await.unwrap().failed.is_empty()) };
     let steer = async { attempts.recv().await.unwrap().1.send(()).unwrap() };
-    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
+    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) })
+        .await
+        .unwrap();
     node.stop().await;
 }
 
@@ -232,25 +385,53 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
     let builder = |name: &str| {
         let mut config = Config::new(folder.path().join(name));
         config.parallel_tasks = Some(1);
-        Node::builder().config(config).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
+        Node::builder()
+            .config(config)
+            .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
     };
     let (holder, mut entries) = (builder("holder").start().await.unwrap(), Vec::new());
     for name in (0..40).map(|number| number.to_string()) {
         // The job would fetch other blocks itself, in search of links.
         let mut options = AddOptions::default();
         options.params.raw_leaves = true;
-        let file = holder.content().add_bytes(name.clone(), options).await.unwrap().cid;
+        let file = holder
+            .content()
+            .add_bytes(name.clone(), options)
+            .await
+            .unwrap()
+            .cid;
         entries.push(holder.jobs().unwrap().link(&name, file).await.unwrap().0);
     }
-    let (over, _) = holder.content().put_directory(&entries, &holder.config().import).await.unwrap();
-    let address = holder.online().unwrap().net.peers().listen_addrs()[0].clone().with_p2p(holder.peer_id()).unwrap();
+    let (over, _) = holder
+        .content()
+        .put_directory(&entries, &holder.config().import)
+        .await
+        .unwrap();
+    let address = holder.online().unwrap().net.peers().listen_addrs()[0]
+        .clone()
+        .with_p2p(holder.peer_id())
+        .unwrap();
     for (name, parallel) in [("alone", Some(0)), ("cluster", None)] {
         let stalling = Stalling(Arc::new(Semaphore::new(20)));
-        let node = builder(name).task_handler("stalling", stalling).start().await.unwrap();
+        let node = builder(name)
+            .task_handler("stalling", stalling)
+            .start()
+            .await
+            .unwrap();
         node.online().unwrap().cluster.init().await.unwrap();
-        node.online().unwrap().net.peers().connect(address.clone()).await.unwrap();
+        node.online()
+            .unwrap()
+            .net
+            .peers()
+            .connect(address.clone())
+            .await
+            .unwrap();
         let (job, progress) = (
-            Job { parallel, chunk: std::num::NonZeroUsize::new(1), ..Job::new("stalling", over) },
+            Job {
+                parallel,
+                chunk: std::num::NonZeroUsize::new(1),
+                ..Job::new("stalling", over)
+            },
             watch::Sender::default(),
         );
         let fetched = async {
@@ -281,18 +462,42 @@ impl TaskHandler for Arc<ByName> {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         let this = self.clone();
         Box::pin(async move {
-            let entry = context.content.directory_links(context.input()?).await?.remove(0);
+            let entry = context
+                .content
+                .directory_links(context.input()?)
+                .await?
+                .remove(0);
             let name = String::from_utf8(entry.name.clone()).unwrap();
-            let attempt = *this.attempts.lock().unwrap().entry(name.clone()).and_modify(|n| *n += 1).or_insert(1);
+            let attempt = *this
+                .attempts
+                .lock()
+                .unwrap()
+                .entry(name.clone())
+                .and_modify(|n| *n += 1)
+                .or_insert(1);
             if name.starts_with("once") && attempt == 1 {
-                return Err(WorkError::Failed { message: "not now".into(), retryable: true });
+                return Err(WorkError::Failed {
+                    message: "not now".into(),
+                    retryable: true,
+                });
             }
             let mut names = vec![format!("a-{name}"), format!("z-{name}")];
             names.extend(name.ends_with("log").then(|| "log".to_owned()));
-            let entries: Vec<_> =
-                names.into_iter().map(|name| DirEntry { name: name.into(), ..entry.clone() }).collect();
-            let (cid, _) = context.content.put_directory(&entries, &Default::default()).await?;
-            Ok(TaskResult { cid: Some(cid), bytes: 0 })
+            let entries: Vec<_> = names
+                .into_iter()
+                .map(|name| DirEntry {
+                    name: name.into(),
+                    ..entry.clone()
+                })
+                .collect();
+            let (cid, _) = context
+                .content
+                .put_directory(&entries, &Default::default())
+                .await?;
+            Ok(TaskResult {
+                cid: Some(cid),
+                bytes: 0,
+            })
         })
     }
 }
@@ -301,20 +506,58 @@ impl TaskHandler for Arc<ByName> {
 async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
     for parallel in [Some(0), None] {
         let folder = tempfile::tempdir().unwrap();
-        let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-        let node = builder.task_handler("by-name", Arc::<ByName>::default()).start().await.unwrap();
+        let builder = Node::builder()
+            .repo(folder.path())
+            .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        let node = builder
+            .task_handler("by-name", Arc::<ByName>::default())
+            .start()
+            .await
+            .unwrap();
         node.online().unwrap().cluster.init().await.unwrap();
         let mut entries = Vec::new();
         for name in ["once-log", "plain", "second-log"] {
-            let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
+            let file = node
+                .content()
+                .add_bytes(name, AddOptions::default())
+                .await
+                .unwrap()
+                .cid;
             entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
         }
-        let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
-        let output = node.run_job(&Job { parallel, ..Job::new("by-name", over) }, &Default::default()).await.unwrap();
-        let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
-        let names: Vec<_> = results.iter().map(|entry| String::from_utf8_lossy(&entry.name)).collect();
-        assert_eq!(names, ["a-once-log", "a-plain", "log", "z-once-log", "z-plain"], "{parallel:?}");
-        assert!(matches!(&output.failed[..], [task] if task.entries == ["second-log"]), "{output:?}");
+        let (over, _) = node
+            .content()
+            .put_directory(&entries, &node.config().import)
+            .await
+            .unwrap();
+        let output = node
+            .run_job(
+                &Job {
+                    parallel,
+                    ..Job::new("by-name", over)
+                },
+                &Default::default(),
+            )
+            .await
+            .unwrap();
+        let results = node
+            .content()
+            .directory_links(output.cid.parse().unwrap())
+            .await
+            .unwrap();
+        let names: Vec<_> = results
+            .iter()
+            .map(|entry| String::from_utf8_lossy(&entry.name))
+            .collect();
+        assert_eq!(
+            names,
+            ["a-once-log", "a-plain", "log", "z-once-log", "z-plain"],
+            "{parallel:?}"
+        );
+        assert!(
+            matches!(&output.failed[..], [task] if task.entries == ["second-log"]),
+            "{output:?}"
+        );
         node.stop().await;
     }
 }
@@ -324,15 +567,38 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
     struct Crashes;
     impl TaskHandler for Crashes {
         fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
-            Box::pin(async { Err(WorkError::Failed { message: "a bad input".into(), retryable: true }) })
+            Box::pin(async {
+                Err(WorkError::Failed {
+                    message: "a bad input".into(),
+                    retryable: true,
+                })
+            })
         }
     }
     let folder = tempfile::tempdir().unwrap();
-    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-    let node = builder.task_handler("crashes", Crashes).start().await.unwrap();
+    let builder = Node::builder()
+        .repo(folder.path())
+        .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder
+        .task_handler("crashes", Crashes)
+        .start()
+        .await
+        .unwrap();
     node.online().unwrap().cluster.init().await.unwrap();
-    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
-    assert_eq!(node.run_job(&Job::new("crashes", list), &Default::default()).await.unwrap().failed.len(), 1);
+    let list = node
+        .content()
+        .add_bytes("one line\n", AddOptions::default())
+        .await
+        .unwrap()
+        .cid;
+    assert_eq!(
+        node.run_job(&Job::new("crashes", list), &Default::default())
+            .await
+            .unwrap()
+            .failed
+            .len(),
+        1
+    );
     let kinds = crate::cluster::DataPlane::kinds(&node.jobs().unwrap().runner);
     assert!(kinds.contains(&"crashes".to_owned()), "{kinds:?}");
     node.stop().await;
@@ -341,13 +607,22 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
-    let (folders, progress) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::Sender::default());
+    let (folders, progress) = (
+        [(); 2].map(|()| tempfile::tempdir().unwrap()),
+        watch::Sender::default(),
+    );
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
-    let (node, peers) = (leecher_of(&master, &folders[1]).await, master.online().unwrap().net.peers());
+    let (node, peers) = (
+        leecher_of(&master, &folders[1]).await,
+        master.online().unwrap().net.peers(),
+    );
     let cut_off = async {
         let attempt = attempts.recv().await.unwrap();
         peers.block(node.peer_id());
-        poll("the cut", async || (!peers.is_connected(&node.peer_id())).then_some(())).await;
+        poll("the cut", async || {
+            (!peers.is_connected(&node.peer_id())).then_some(())
+        })
+        .await;
         attempt
     };
     let (task, _gate) = tokio::select! {
@@ -356,11 +631,28 @@ async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
     };
     // These last longer than the job's first try.
     for _ in 0..2 {
-        node.online().unwrap().cluster.cancel_task(task).await.unwrap_err();
+        node.online()
+            .unwrap()
+            .cluster
+            .cancel_task(task)
+            .await
+            .unwrap_err();
     }
     peers.unblock(node.peer_id());
-    let state = async || master.online().unwrap().cluster.task(task).await.unwrap().state;
-    poll("the task is cancelled", async || (state().await == TaskState::Cancelled).then_some(())).await;
+    let state = async || {
+        master
+            .online()
+            .unwrap()
+            .cluster
+            .task(task)
+            .await
+            .unwrap()
+            .state
+    };
+    poll("the task is cancelled", async || {
+        (state().await == TaskState::Cancelled).then_some(())
+    })
+    .await;
     node.stop().await;
     master.stop().await;
 }

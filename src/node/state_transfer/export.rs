@@ -40,7 +40,10 @@ impl Exporter {
         ];
         for (part, outcome) in parts {
             if let Err(error) = outcome {
-                self.send(Item::Failed(format!("{part} could not be exported: {error}"))).await?;
+                self.send(Item::Failed(format!(
+                    "{part} could not be exported: {error}"
+                )))
+                .await?;
             }
         }
 
@@ -51,18 +54,30 @@ impl Exporter {
     }
 
     async fn send(&self, item: Item) -> Result<(), ContentError> {
-        let frame = file::encode(&item).map_err(|error| ContentError::Internal { what: error.to_string() })?;
-        self.sender.send(Ok(frame.into())).await.map_err(stream_closed)
+        let frame = file::encode(&item).map_err(|error| ContentError::Internal {
+            what: error.to_string(),
+        })?;
+        self.sender
+            .send(Ok(frame.into()))
+            .await
+            .map_err(stream_closed)
     }
 
     async fn holds(&self) -> Result<(), PartError> {
         let mut pages = self.node.content().hold_pages();
         while let Some(page) = pages.try_next().await? {
             let mut holds = Vec::new();
-            for hold in page.into_iter().filter(|hold| hold.owner.kind.is_exported()) {
+            for hold in page
+                .into_iter()
+                .filter(|hold| hold.owner.kind.is_exported())
+            {
                 let pin = self.node.repo().pins().get(&hold.root)?;
                 let is_pinned = pin.is_some_and(|pin| pin.kind == PinKind::Recursive);
-                holds.push(ExportedHold { owner: hold.owner.key(), root: hold.root, is_pinned });
+                holds.push(ExportedHold {
+                    owner: hold.owner.key(),
+                    root: hold.root,
+                    is_pinned,
+                });
             }
             if !holds.is_empty() {
                 self.send(Item::Holds(holds)).await?;
@@ -74,7 +89,12 @@ impl Exporter {
     async fn records(&self) -> Result<(), PartError> {
         let certificate = Cluster::certificate_on_disk(self.node.repo().dir())?;
         let mut after = Vec::new();
-        while let Some((page, last)) = self.node.metadata().export_page(after, certificate.clone()).await? {
+        while let Some((page, last)) = self
+            .node
+            .metadata()
+            .export_page(after, certificate.clone())
+            .await?
+        {
             self.send(Item::Records(page)).await?;
             after = last;
         }
@@ -86,7 +106,11 @@ impl Exporter {
         let mut pieces = exported.chunks(REGISTRY_PIECE_BYTES);
         while let Some(piece) = pieces.next() {
             let is_last = pieces.len() == 0;
-            self.send(Item::Registry { piece: Bytes::copy_from_slice(piece), is_last }).await?;
+            self.send(Item::Registry {
+                piece: Bytes::copy_from_slice(piece),
+                is_last,
+            })
+            .await?;
         }
         Ok(())
     }
@@ -95,7 +119,9 @@ impl Exporter {
         let mut after = None;
         loop {
             let page = pinning::export_requests(self.node.repo(), after).await?;
-            let Some(last) = page.last() else { return Ok(()) };
+            let Some(last) = page.last() else {
+                return Ok(());
+            };
             after = Some(last.id.clone());
             self.send(Item::Requests(page)).await?;
         }

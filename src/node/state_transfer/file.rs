@@ -29,7 +29,9 @@ impl StateReader {
 
     /// The next item; `None` at [`Item::End`], without which the file is incomplete.
     pub(super) async fn next(&mut self) -> Result<Option<Item>, PartError> {
-        let (checksum, body): (u32, Bytes) = frame::read(&mut self.0, MAX_FRAME_BYTES).await?.ok_or("it is cut off")?;
+        let (checksum, body): (u32, Bytes) = frame::read(&mut self.0, MAX_FRAME_BYTES)
+            .await?
+            .ok_or("it is cut off")?;
         if crc32fast::hash(&body) != checksum {
             return Err("an item does not match its checksum".into());
         }

@@ -14,7 +14,9 @@ use crate::{
     base::Cid,
     content::{
         CONCURRENT_PINS, CidSet, ContentError, Sender, channel_stream,
-        repo_transfer::{ExportFolder, FilesImport, ImportEvent, ImportProgress, STATE_FILE, Skipped},
+        repo_transfer::{
+            ExportFolder, FilesImport, ImportEvent, ImportProgress, STATE_FILE, Skipped,
+        },
         stream_closed,
     },
     node::Node,
@@ -59,8 +61,14 @@ impl Node {
     ) -> BoxStream<'static, Result<ImportLine, ContentError>> {
         let node = self.clone();
         channel_stream(64, move |sender| {
-            Importer { node, sender, state: ImportedState::default(), skipped: 0, registry_pieces: Vec::new() }
-                .run(export, files)
+            Importer {
+                node,
+                sender,
+                state: ImportedState::default(),
+                skipped: 0,
+                registry_pieces: Vec::new(),
+            }
+            .run(export, files)
         })
     }
 }
@@ -86,14 +94,23 @@ impl Importer {
         let mut events = self.node.content().import_repo(export.clone(), files);
         while let Some(event) = events.try_next().await? {
             match event {
-                ImportEvent::Progress(progress) => self.send(ImportLine::Progress(progress)).await?,
-                ImportEvent::LeftBehind(skipped) => self.send(ImportLine::LeftBehind(skipped)).await?,
+                ImportEvent::Progress(progress) => {
+                    self.send(ImportLine::Progress(progress)).await?
+                }
+                ImportEvent::LeftBehind(skipped) => {
+                    self.send(ImportLine::LeftBehind(skipped)).await?
+                }
                 ImportEvent::Done(totals) => content = totals,
             }
         }
 
         if let Err(error) = Box::pin(self.import_state(&export)).await {
-            self.skip("state", STATE_FILE.into(), format!("it cannot be read to its end: {error}")).await?;
+            self.skip(
+                "state",
+                STATE_FILE.into(),
+                format!("it cannot be read to its end: {error}"),
+            )
+            .await?;
         }
         let pinned = Box::pin(self.pin_unowned(stand_ins)).await?;
 
@@ -110,13 +127,17 @@ impl Importer {
 
     async fn skip(&mut self, what: &str, name: String, reason: String) -> Result<(), ContentError> {
         self.skipped += 1;
-        self.send(ImportLine::LeftBehind(Skipped { what: what.into(), name, reason })).await
+        self.send(ImportLine::LeftBehind(Skipped {
+            what: what.into(),
+            name,
+            reason,
+        }))
+        .await
     }
 
     async fn import_state(&mut self, export: &ExportFolder) -> Result<(), PartError> {
         let Some(file) = export.state()? else {
-            let warning =
-                "this export has no metadata, datasets, models, pin requests or names: an older build made it";
+            let warning = "this export has no metadata, datasets, models, pin requests or names: an older build made it";
             self.state.warnings.push(warning.into());
             return Ok(());
         };
@@ -126,7 +147,10 @@ impl Importer {
             let counts = self.state.counts.with(&item);
             match self.import_item(item).await {
                 Ok(()) => self.state.counts = counts,
-                Err(error) => self.skip("state", STATE_FILE.into(), error.to_string()).await?,
+                Err(error) => {
+                    self.skip("state", STATE_FILE.into(), error.to_string())
+                        .await?
+                }
             }
         }
         Ok(())
@@ -137,16 +161,23 @@ impl Importer {
         match item {
             Item::Registry { piece, is_last } => self.import_registry(&piece, is_last).await?,
             Item::Records(page) => node.metadata().import_page(page).await?,
-            Item::Requests(entries) => pinning::import_requests(node.content(), node.pinning().ok(), entries).await?,
+            Item::Requests(entries) => {
+                pinning::import_requests(node.content(), node.pinning().ok(), entries).await?
+            }
             Item::Name(name) => {
                 if let Some(name) = node.names().import(name).await? {
                     let remedy = "see --with-keys and --with-identity";
-                    self.state.warnings.push(format!("the name {name} will expire without its key; {remedy}"));
+                    self.state.warnings.push(format!(
+                        "the name {name} will expire without its key; {remedy}"
+                    ));
                 }
             }
             Item::Holds(holds) => {
                 for some in holds.chunks(CONCURRENT_PINS) {
-                    try_join_all(Vec::from_iter(some.iter().map(|hold| self.import_hold(hold)))).await?;
+                    try_join_all(Vec::from_iter(
+                        some.iter().map(|hold| self.import_hold(hold)),
+                    ))
+                    .await?;
                 }
             }
             Item::Failed(reason) => return Err(reason.into()),
@@ -171,7 +202,10 @@ impl Importer {
 
     async fn import_registry(&mut self, piece: &[u8], is_last: bool) -> Result<(), PartError> {
         if self.registry_pieces.len() > MAX_REGISTRY_BYTES {
-            return Err(format!("its datasets and models take more than {MAX_REGISTRY_BYTES} bytes").into());
+            return Err(format!(
+                "its datasets and models take more than {MAX_REGISTRY_BYTES} bytes"
+            )
+            .into());
         }
         self.registry_pieces.extend_from_slice(piece);
         if !is_last {
@@ -199,7 +233,10 @@ impl Importer {
         let mut kept = CidSet::default();
         let mut pages = content.hold_pages();
         while let Some(page) = pages.try_next().await? {
-            for hold in page.iter().filter(|hold| hold.scope == PinKind::Recursive && hold.owner.kind.is_promise()) {
+            for hold in page
+                .iter()
+                .filter(|hold| hold.scope == PinKind::Recursive && hold.owner.kind.is_promise())
+            {
                 kept.insert(&hold.root);
             }
         }
@@ -211,7 +248,10 @@ impl Importer {
             }
             match content.pin(&root, PinKind::Recursive, name).await {
                 Ok(_) => pinned += 1,
-                Err(error) => self.skip("pin", root.to_string(), error.to_string()).await?,
+                Err(error) => {
+                    self.skip("pin", root.to_string(), error.to_string())
+                        .await?
+                }
             }
         }
         Ok(pinned)
@@ -221,7 +261,9 @@ impl Importer {
 /// Reads the holds, which are the first items.
 async fn read_stand_ins(export: &ExportFolder) -> Result<StandIns, PartError> {
     let mut stand_ins = StandIns::new();
-    let Some(file) = export.state()? else { return Ok(stand_ins) };
+    let Some(file) = export.state()? else {
+        return Ok(stand_ins);
+    };
 
     let mut reader = StateReader::new(file);
     while let Some(Item::Holds(holds)) = reader.next().await? {

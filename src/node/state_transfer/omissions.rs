@@ -29,7 +29,10 @@ pub(crate) struct Omission {
 
 impl Omission {
     pub(crate) fn new(what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Omission { what: what.into(), remedy: remedy.into() }
+        Omission {
+            what: what.into(),
+            remedy: remedy.into(),
+        }
     }
 }
 
@@ -40,8 +43,14 @@ impl Node {
 
         if !matches!(Cluster::role_on_disk(repo), Ok(None)) {
             let state = "the cluster's members, settings, tokens, pins, tasks and jobs";
-            omissions.push(Omission::new(state, "run 'ipfs-kit cluster backup' on a master"));
-            omissions.push(Omission::new("content that only other members store", "export their repos too"));
+            omissions.push(Omission::new(
+                state,
+                "run 'ipfs-kit cluster backup' on a master",
+            ));
+            omissions.push(Omission::new(
+                "content that only other members store",
+                "export their repos too",
+            ));
         }
 
         if self.is_private() {
@@ -60,9 +69,17 @@ impl Node {
             let remedy = "repeat 'ipfs-kit tier add'; the archived blocks are in the export";
             omissions.push(Omission::new("the list of tiers", remedy));
         }
-        if self.repo().pins().holds_of(OwnerKind::Recovery).is_ok_and(|holds| !holds.is_empty()) {
+        if self
+            .repo()
+            .pins()
+            .holds_of(OwnerKind::Recovery)
+            .is_ok_and(|holds| !holds.is_empty())
+        {
             let remedy = "complete them by 'ipfs-kit pin add', or pin the paths that can be read";
-            omissions.push(Omission::new("the incomplete pins of 'tier recover'", remedy));
+            omissions.push(Omission::new(
+                "the incomplete pins of 'tier recover'",
+                remedy,
+            ));
         }
         omissions
     }

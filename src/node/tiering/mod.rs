@@ -63,24 +63,44 @@ impl Node {
 }
 
 /// Gives the block store its disk cache and its tiers, before any service reads it.
-pub(super) async fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>, StoreError> {
+pub(super) async fn open(
+    repo: &Repo,
+    options: TierOptions,
+    tasks: &Tasks,
+) -> Result<Arc<Tiers>, StoreError> {
     if let Some((folder, bytes)) = &options.disk_cache {
         // Other nodes and other programs may use the folder too.
         let cache = DiskCache::open(folder.join(HEXLOWER.encode(&repo.storage_id())), *bytes);
         let what = format!("the folder {} of cache.disk_path", folder.display());
-        repo.blocks().set_disk_cache(cache.map_err(|error| StoreError::Invalid { what, reason: error.to_string() })?);
+        repo.blocks()
+            .set_disk_cache(cache.map_err(|error| StoreError::Invalid {
+                what,
+                reason: error.to_string(),
+            })?);
     }
     Tiers::open(repo, options, tasks).await
 }
 
 impl Tiering {
     pub(super) fn new(tiers: Arc<Tiers>, content: &Content) -> Self {
-        Tiering { tiers, content: content.offline(), settled: Arc::default() }
+        Tiering {
+            tiers,
+            content: content.offline(),
+            settled: Arc::default(),
+        }
     }
 
     /// Only a daemon has `events`. A command without one archives only when its own blocks find no space.
-    pub(super) fn start(&self, storage: watch::Receiver<Storage>, events: Option<Events>, tasks: &Tasks) {
-        tasks.spawn("tier policy", self.clone().run_policy(storage, events.is_some()));
+    pub(super) fn start(
+        &self,
+        storage: watch::Receiver<Storage>,
+        events: Option<Events>,
+        tasks: &Tasks,
+    ) {
+        tasks.spawn(
+            "tier policy",
+            self.clone().run_policy(storage, events.is_some()),
+        );
         if let Some(events) = events {
             tasks.spawn("tier upkeep", self.clone().run_upkeep(events));
         }
@@ -92,9 +112,16 @@ impl Tiering {
 
     /// These DAGs; without any, all that the node keeps, also those that it keeps only in part.
     async fn roots(&self, cids: &[Cid]) -> Result<Vec<Pin>, ContentError> {
-        let whole = |cid: Cid| Pin { cid, kind: PinKind::Recursive, name: None };
+        let whole = |cid: Cid| Pin {
+            cid,
+            kind: PinKind::Recursive,
+            name: None,
+        };
         if !cids.is_empty() {
-            return cids.iter().map(|cid| Ok(self.content.repo().pins().get(cid)?.unwrap_or(whole(*cid)))).collect();
+            return cids
+                .iter()
+                .map(|cid| Ok(self.content.repo().pins().get(cid)?.unwrap_or(whole(*cid))))
+                .collect();
         }
         let mut pins = self.content.kept_roots().try_concat().await?;
         if let Some(root) = self.content.repo().files_root()?
@@ -102,7 +129,14 @@ impl Tiering {
         {
             pins.push(Hold::new(Owner::new(OwnerKind::Files, ""), root).to_pin());
         }
-        pins.extend(self.content.repo().pins().holds_of(OwnerKind::Recovery)?.iter().map(Hold::to_pin));
+        pins.extend(
+            self.content
+                .repo()
+                .pins()
+                .holds_of(OwnerKind::Recovery)?
+                .iter()
+                .map(Hold::to_pin),
+        );
         Ok(pins)
     }
 
@@ -130,12 +164,24 @@ impl Tiering {
             }
         }
 
-        let roots = if self.blocks().has_broken() { self.roots(&[]).await? } else { Vec::new() };
-        Ok((checked, Box::pin(self.content.incomplete(&roots, Lack::InDamagedPack)).await?))
+        let roots = if self.blocks().has_broken() {
+            self.roots(&[]).await?
+        } else {
+            Vec::new()
+        };
+        Ok((
+            checked,
+            Box::pin(self.content.incomplete(&roots, Lack::InDamagedPack)).await?,
+        ))
     }
 
     /// Fails, after what was `done`, with a list of what these DAGs lack.
-    async fn require_complete(&self, roots: &[Pin], done: &str, moved: Amount) -> Result<Amount, ContentError> {
+    async fn require_complete(
+        &self,
+        roots: &[Pin],
+        done: &str,
+        moved: Amount,
+    ) -> Result<Amount, ContentError> {
         let incomplete = Box::pin(self.content.incomplete(roots, Lack::Any)).await?;
         if incomplete.is_empty() {
             return Ok(moved);
@@ -175,7 +221,11 @@ impl Tiering {
         self.blocks().compact(COMPACT_PERCENT).await?;
 
         // The files tree may refer to content that was never fetched.
-        let promised = if cids.is_empty() { self.content.kept_roots().try_concat().await? } else { roots };
+        let promised = if cids.is_empty() {
+            self.content.kept_roots().try_concat().await?
+        } else {
+            roots
+        };
         self.require_complete(&promised, "archived", moved).await
     }
 
@@ -185,14 +235,25 @@ impl Tiering {
         self.blocks().check_archive().await;
 
         let roots = self.roots(cids).await?;
-        let needed = self.placement_of(self.content.blocks_of(&roots).skipping_missing()).await?.archived.bytes;
-        let free = || self.blocks().watermark().saturating_sub(self.blocks().stat().disk_bytes);
+        let needed = self
+            .placement_of(self.content.blocks_of(&roots).skipping_missing())
+            .await?
+            .archived
+            .bytes;
+        let free = || {
+            self.blocks()
+                .watermark()
+                .saturating_sub(self.blocks().stat().disk_bytes)
+        };
         if needed > free() {
             self.blocks().compact(policy::TIGHT_PERCENT).await?;
         }
         if needed > free() {
             let remedy = "archive other content, run 'ipfs-kit repo gc', or raise storage.max";
-            let message = format!("this takes {needed} bytes, and {} are left below the watermark; {remedy}", free());
+            let message = format!(
+                "this takes {needed} bytes, and {} are left below the watermark; {remedy}",
+                free()
+            );
             return Err(StoreError::tier(Kind::Busy, message).into());
         }
 
@@ -212,12 +273,22 @@ impl Tiering {
     /// Where the blocks of a DAG are; without one, all blocks.
     pub async fn placement(&self, cid: Option<Cid>) -> Result<Placement, ContentError> {
         if let Some(cid) = cid {
-            return self.placement_of(self.content.blocks_of(&self.roots(&[cid]).await?)).await;
+            return self
+                .placement_of(self.content.blocks_of(&self.roots(&[cid]).await?))
+                .await;
         }
         let (all, archived) = (self.blocks().stat(), self.blocks().archived());
-        let local = Amount { blocks: all.blocks.saturating_sub(archived.blocks), bytes: all.bytes };
+        let local = Amount {
+            blocks: all.blocks.saturating_sub(archived.blocks),
+            bytes: all.bytes,
+        };
         let lost_blocks = self.blocks().broken_packs().values().sum();
-        Ok(Placement { local, archived, lost_blocks, ..Placement::default() })
+        Ok(Placement {
+            local,
+            archived,
+            lost_blocks,
+            ..Placement::default()
+        })
     }
 
     async fn placement_of(&self, mut walk: PinnedBlocks) -> Result<Placement, ContentError> {
@@ -225,10 +296,22 @@ impl Tiering {
         while let Some(page) = walk.next_page().await? {
             for cid in page {
                 found.lost_blocks += u64::from(self.blocks().is_broken(&cid));
-                let Some(size) = self.blocks().size(&cid).await?.filter(|_| cid.hash().code() != 0) else { continue };
+                let Some(size) = self
+                    .blocks()
+                    .size(&cid)
+                    .await?
+                    .filter(|_| cid.hash().code() != 0)
+                else {
+                    continue;
+                };
                 let pack = self.blocks().pack_of(&cid).await?;
                 found.packs.extend(pack);
-                if pack.is_some() { &mut found.archived } else { &mut found.local }.count(size);
+                if pack.is_some() {
+                    &mut found.archived
+                } else {
+                    &mut found.local
+                }
+                .count(size);
                 tokio::task::consume_budget().await;
             }
         }
@@ -240,8 +323,15 @@ impl Tiering {
         if !self.blocks().has_archive() {
             return BTreeSet::new();
         }
-        let found =
-            Box::pin(self.placement(Some(cid))).await.ok().filter(|found| found.lost_blocks == 0).unwrap_or_default();
-        found.packs.into_iter().filter_map(|pack| self.tiers.url_of(pack).ok()).collect()
+        let found = Box::pin(self.placement(Some(cid)))
+            .await
+            .ok()
+            .filter(|found| found.lost_blocks == 0)
+            .unwrap_or_default();
+        found
+            .packs
+            .into_iter()
+            .filter_map(|pack| self.tiers.url_of(pack).ok())
+            .collect()
     }
 }

@@ -42,7 +42,9 @@ impl Tiering {
                 blocks.relieve(Relief::Exhausted);
             }
             self.tiers.in_use().await;
-            let wanted = tokio::time::timeout(CHECK_INTERVAL, blocks.pressure()).await.unwrap_or(0);
+            let wanted = tokio::time::timeout(CHECK_INTERVAL, blocks.pressure())
+                .await
+                .unwrap_or(0);
             let began = time::now();
             if wanted == 0 && !(is_daemon && began >= next_pass && self.is_above_watermark(0)) {
                 continue;
@@ -62,7 +64,8 @@ impl Tiering {
                 Ok(_) => Relief::Progress,
                 Err(error) => {
                     tracing::warn!(%error, "cold content could not be archived");
-                    let message = format!("storage.max is reached, and nothing can be archived: {error}");
+                    let message =
+                        format!("storage.max is reached, and nothing can be archived: {error}");
                     Relief::Failed(Arc::new(StoreError::tier(error.kind(), message)))
                 }
             };
@@ -81,13 +84,23 @@ impl Tiering {
         if !self.is_above_watermark(wanted) {
             return Ok(true);
         }
-        if collects && let Err(error) = self.content.collect().try_for_each(|_| std::future::ready(Ok(()))).await {
+        if collects
+            && let Err(error) = self
+                .content
+                .collect()
+                .try_for_each(|_| std::future::ready(Ok(())))
+                .await
+        {
             tracing::warn!(%error, "garbage collection failed");
         }
-        let excess = (blocks.stat().live_bytes + wanted).saturating_sub(blocks.watermark() / 100 * TARGET_PERCENT);
+        let excess = (blocks.stat().live_bytes + wanted)
+            .saturating_sub(blocks.watermark() / 100 * TARGET_PERCENT);
         let (cold, bytes) = self.content.cold_blocks(excess).await?;
         let is_worthwhile = wanted > 0 || bytes >= MIN_PACK_BYTES.min(blocks.watermark() / 16);
-        let (mut rest, mut moved) = (if is_worthwhile { &cold[..] } else { &[] }, Amount::default());
+        let (mut rest, mut moved) = (
+            if is_worthwhile { &cold[..] } else { &[] },
+            Amount::default(),
+        );
         while !rest.is_empty() {
             self.tiers.archive_pack(None, &mut rest, &mut moved).await?;
             blocks.compact(EMPTY_PERCENT).await?;
@@ -98,7 +111,11 @@ impl Tiering {
             compacted += blocks.compact(TIGHT_PERCENT).await?.removed_bytes;
         }
         if moved.blocks > 0 {
-            tracing::info!(blocks = moved.blocks, bytes = moved.bytes, "cold content was archived");
+            tracing::info!(
+                blocks = moved.blocks,
+                bytes = moved.bytes,
+                "cold content was archived"
+            );
         }
         Ok(moved.blocks > 0 || !self.is_above_watermark(wanted) || compacted > 0)
     }

@@ -46,26 +46,40 @@ impl Tiering {
         let is_adding = self.blocks().is_adding();
         let is_damaged = self.blocks().has_broken();
         let pins = self.roots(&[]).await?;
-        let mut roots: Vec<Cid> = pins.iter().filter(|pin| pin.kind == PinKind::Recursive).map(|pin| pin.cid).collect();
+        let mut roots: Vec<Cid> = pins
+            .iter()
+            .filter(|pin| pin.kind == PinKind::Recursive)
+            .map(|pin| pin.cid)
+            .collect();
         let mut unsettled = roots.clone();
         unsettled.retain(|root| settled.moves != moves || !settled.roots.contains(root));
 
         let mut branches = BTreeMap::new();
         for tier in tiers {
-            let found =
-                Box::pin(self.content.branches_outside(&unsettled, &|pack| self.tiers.is_pack_in(pack, &tier))).await?;
+            let found = Box::pin(
+                self.content
+                    .branches_outside(&unsettled, &|pack| self.tiers.is_pack_in(pack, &tier)),
+            )
+            .await?;
             roots.retain(|root| !found.roots.contains(root));
             branches.insert(tier, found.blocks);
         }
 
         // A repair brings blocks to the disk at any time.
-        *settled = SettledRoots { roots: CidSet::default(), moves };
+        *settled = SettledRoots {
+            roots: CidSet::default(),
+            moves,
+        };
         if !is_damaged {
             roots.iter().for_each(|root| _ = settled.roots.insert(root));
         }
 
         let took = began.elapsed();
-        Box::pin(self.tiers.save_pins(pins, branches, (!is_adding).then_some(moves))).await?;
+        Box::pin(
+            self.tiers
+                .save_pins(pins, branches, (!is_adding).then_some(moves)),
+        )
+        .await?;
         Ok(took)
     }
 
@@ -105,25 +119,50 @@ impl Tiering {
         drop((adding, settled));
 
         let incomplete = Box::pin(self.content.incomplete(&partial, Lack::Any)).await?;
-        let reached = Box::pin(self.content.count_reached(&self.roots(&[]).await?, &in_folder)).await?;
+        let reached = Box::pin(
+            self.content
+                .count_reached(&self.roots(&[]).await?, &in_folder),
+        )
+        .await?;
         self.publish().await?;
-        Ok(Recovered { adopted, incomplete, unlisted_blocks: count - reached })
+        Ok(Recovered {
+            adopted,
+            incomplete,
+            unlisted_blocks: count - reached,
+        })
     }
 
     /// Pins a complete DAG; a pin of this node keeps its name. Otherwise holds the blocks that are there, and returns the pin.
     async fn pin_or_hold(&self, pin: &Pin) -> Result<Option<Pin>, ContentError> {
-        let name = self.content.pinned(&pin.cid)?.and_then(|own| own.name).or_else(|| pin.name.clone());
+        let name = self
+            .content
+            .pinned(&pin.cid)?
+            .and_then(|own| own.name)
+            .or_else(|| pin.name.clone());
         match Box::pin(self.content.pin(&pin.cid, pin.kind, name)).await {
-            Ok(_) | Err(ContentError::Store(StoreError::PinnedRecursively { .. })) => return Ok(None),
+            Ok(_) | Err(ContentError::Store(StoreError::PinnedRecursively { .. })) => {
+                return Ok(None);
+            }
             Err(ContentError::NotFoundOffline { .. }) => {}
-            Err(error) if error.kind() == Kind::Corrupt && !self.content.has_all_blocks(&pin.cid).await? => {}
+            Err(error)
+                if error.kind() == Kind::Corrupt
+                    && !self.content.has_all_blocks(&pin.cid).await? => {}
             Err(error) => return Err(error),
         }
 
-        let is_pinned = self.content.repo().pins().get(&pin.cid)?.is_some_and(|own| own.kind == PinKind::Recursive);
+        let is_pinned = self
+            .content
+            .repo()
+            .pins()
+            .get(&pin.cid)?
+            .is_some_and(|own| own.kind == PinKind::Recursive);
         if pin.kind == PinKind::Recursive && !is_pinned && self.blocks().has(&pin.cid).await? {
             let _until_stored = self.content.hold(pin.cid).await?;
-            self.content.repo().pins().hold_for(&Owner::recovery(), &pin.cid).await?;
+            self.content
+                .repo()
+                .pins()
+                .hold_for(&Owner::recovery(), &pin.cid)
+                .await?;
         }
         Ok(Some(pin.clone()))
     }

@@ -44,16 +44,20 @@ impl Tiering {
     }
 
     async fn report_alerts(&self, events: Events) {
-        let lacks =
-            |all: &[TierAlert], one: &TierAlert| !all.iter().any(|it| it.name == one.name && it.tier == one.tier);
+        let lacks = |all: &[TierAlert], one: &TierAlert| {
+            !all.iter()
+                .any(|it| it.name == one.name && it.tier == one.tier)
+        };
         let mut before = Vec::new();
         loop {
             let now = self.tiers.alerts();
-            for TierAlert { name, message, .. } in before.iter().filter(|alert| lacks(&now, alert)) {
+            for TierAlert { name, message, .. } in before.iter().filter(|alert| lacks(&now, alert))
+            {
                 tracing::info!(alert = name, "over: {message}");
                 events.own_alert("alert.closed", name, message);
             }
-            for TierAlert { name, message, .. } in now.iter().filter(|alert| lacks(&before, alert)) {
+            for TierAlert { name, message, .. } in now.iter().filter(|alert| lacks(&before, alert))
+            {
                 tracing::warn!(alert = name, "{message}");
                 events.own_alert("alert.opened", name, message);
             }
@@ -64,16 +68,32 @@ impl Tiering {
     }
 
     async fn keep_checking(&self) {
-        let interval = self.tiers.options().check_interval.unwrap_or(TierOptions::CHECK_INTERVAL);
+        let interval = self
+            .tiers
+            .options()
+            .check_interval
+            .unwrap_or(TierOptions::CHECK_INTERVAL);
         let mut recheck = RECHECK_INTERVAL;
         loop {
             let checked = self.tiers.check(Depth::Routine).await;
-            checked.repaired.iter().for_each(|repair| tracing::info!("{repair}"));
-            checked.failures.iter().for_each(|error| tracing::warn!(%error, "a tier cannot be checked"));
+            checked
+                .repaired
+                .iter()
+                .for_each(|repair| tracing::info!("{repair}"));
+            checked
+                .failures
+                .iter()
+                .for_each(|error| tracing::warn!(%error, "a tier cannot be checked"));
 
             let ended = time::now();
             let mut known = self.blocks().broken_packs().len();
-            while ended.elapsed() < if known > 0 || !checked.failures.is_empty() { recheck } else { interval } {
+            while ended.elapsed()
+                < if known > 0 || !checked.failures.is_empty() {
+                    recheck
+                } else {
+                    interval
+                }
+            {
                 sleep(TICK).await;
                 let damaged = self.blocks().broken_packs().len();
                 if damaged > known {
@@ -83,13 +103,23 @@ impl Tiering {
             }
 
             let is_well = known == 0 && checked.failures.is_empty();
-            recheck = if is_well { RECHECK_INTERVAL } else { interval.min(recheck * 2) };
+            recheck = if is_well {
+                RECHECK_INTERVAL
+            } else {
+                interval.min(recheck * 2)
+            };
         }
     }
 
     async fn keep_pins_saved(&self) {
         let repo = self.content.repo();
-        let state = || (repo.files_root().ok(), self.tiers.moves(), self.blocks().has_broken());
+        let state = || {
+            (
+                repo.files_root().ok(),
+                self.tiers.moves(),
+                self.blocks().has_broken(),
+            )
+        };
         loop {
             let changes = repo.pins().subscribe();
             let saved = state();

@@ -30,7 +30,9 @@ pub(super) struct Origin {
 impl Origin {
     /// The root, after its members were made known as providers.
     pub fn hinted(&self, content: &Content) -> Cid {
-        self.peers.iter().for_each(|peer| content.hint(&self.root, *peer));
+        self.peers
+            .iter()
+            .for_each(|peer| content.hint(&self.root, *peer));
         self.root
     }
 }
@@ -50,25 +52,44 @@ impl Base {
 
     /// The base of each link of the node that replaces this one.
     pub async fn of_links(&self, node: &Node, links: &[PbLink]) -> Result<Vec<Option<Box<Base>>>> {
-        let Some(cluster) = node.as_member().filter(|_| self.cid.codec() == Codec::DagPb.code()) else {
+        let Some(cluster) = node
+            .as_member()
+            .filter(|_| self.cid.codec() == Codec::DagPb.code())
+        else {
             return Ok(Vec::new());
         };
         let origin = self.origin.hinted(node.content());
-        let block = Box::pin(node.content().block_below(origin, parts::block_alone(&self.cid))).await?;
+        let block = Box::pin(
+            node.content()
+                .block_below(origin, parts::block_alone(&self.cid)),
+        )
+        .await?;
         let old = PbNode::decode_shared(&block)?.links;
         let origins = self.origins_of_links(cluster, old.len()).await?;
 
         let by_cid: HashMap<&Cid, usize> = old.iter().map(|link| &link.cid).zip(0..).collect();
-        let by_name: HashMap<&[u8], usize> = old.iter().map(|link| &link.name[..]).zip(0..).collect();
+        let by_name: HashMap<&[u8], usize> =
+            old.iter().map(|link| &link.name[..]).zip(0..).collect();
         let base_of = |(position, link): (usize, &PbLink)| {
-            let in_its_place = if link.name.is_empty() { Some(&position) } else { by_name.get(&link.name[..]) };
+            let in_its_place = if link.name.is_empty() {
+                Some(&position)
+            } else {
+                by_name.get(&link.name[..])
+            };
             let at = *by_cid.get(&link.cid).or(in_its_place)?;
-            Some(Box::new(Base { cid: old.get(at)?.cid, origin: origins[at].clone()? }))
+            Some(Box::new(Base {
+                cid: old.get(at)?.cid,
+                origin: origins[at].clone()?,
+            }))
         };
         Ok(links.iter().enumerate().map(base_of).collect())
     }
 
-    async fn origins_of_links(&self, cluster: &Cluster, count: usize) -> Result<Vec<Option<Arc<Origin>>>> {
+    async fn origins_of_links(
+        &self,
+        cluster: &Cluster,
+        count: usize,
+    ) -> Result<Vec<Option<Arc<Origin>>>> {
         if !self.origin.is_spread {
             return Ok(vec![Some(self.origin.clone()); count]);
         }
@@ -82,8 +103,15 @@ impl Base {
                 if located.is_spread && parts::is_manifest(&root) {
                     spread.push((root, first));
                 } else if !located.peers.is_empty() {
-                    let origin = Arc::new(Origin { root, peers: located.peers, is_spread: located.is_spread });
-                    let places = origins.iter_mut().skip(first).take(located.part.count as usize);
+                    let origin = Arc::new(Origin {
+                        root,
+                        peers: located.peers,
+                        is_spread: located.is_spread,
+                    });
+                    let places = origins
+                        .iter_mut()
+                        .skip(first)
+                        .take(located.part.count as usize);
                     places.for_each(|place| *place = Some(origin.clone()));
                 }
             }
@@ -104,7 +132,9 @@ pub(super) async fn of_upload(node: &Node, upload: &Upload) -> Option<Box<Base>>
 
         let (collection, name) = upload.version_of.as_ref()?;
         let reference = Reference::parse_in(*collection, name).ok()?;
-        let latest = Box::pin(node.registry().get(*collection, &reference)).await.ok()?;
+        let latest = Box::pin(node.registry().get(*collection, &reference))
+            .await
+            .ok()?;
         let content = cid::parse(&latest.cid).ok()?;
         match kept_below(cluster, content, content).await {
             None => kept_below(cluster, cid::parse(&latest.id).ok()?, content).await,
@@ -115,7 +145,17 @@ pub(super) async fn of_upload(node: &Node, upload: &Upload) -> Option<Box<Base>>
 }
 
 async fn kept_below(cluster: &Cluster, root: Cid, cid: Cid) -> Option<Box<Base>> {
-    let location = Box::pin(cluster.locate(root)).await.ok().filter(|location| !location.peers.is_empty())?;
-    let origin = Origin { root, peers: location.peers, is_spread: !location.parts.is_empty() };
-    Some(Box::new(Base { cid, origin: Arc::new(origin) }))
+    let location = Box::pin(cluster.locate(root))
+        .await
+        .ok()
+        .filter(|location| !location.peers.is_empty())?;
+    let origin = Origin {
+        root,
+        peers: location.peers,
+        is_spread: !location.parts.is_empty(),
+    };
+    Some(Box::new(Base {
+        cid,
+        origin: Arc::new(origin),
+    }))
 }

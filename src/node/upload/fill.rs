@@ -41,7 +41,12 @@ pub(super) struct Filler<'a> {
 
 impl<'a> Filler<'a> {
     pub fn new(node: &'a Node, supplier: &'a mut Supplier, is_reclaimed: bool) -> Self {
-        Filler { node, supplier, is_reclaimed, fetch_failures: 0 }
+        Filler {
+            node,
+            supplier,
+            is_reclaimed,
+            fetch_failures: 0,
+        }
     }
 
     pub async fn fill(&mut self, root: Wanted) -> Result<()> {
@@ -49,9 +54,17 @@ impl<'a> Filler<'a> {
             return Ok(());
         }
 
-        if root.base.as_ref().is_some_and(|base| base.has_all_of(&root.cid)) {
+        if root
+            .base
+            .as_ref()
+            .is_some_and(|base| base.has_all_of(&root.cid))
+        {
             self.list(root.cid).await?;
-            if self.lacking(vec![root.clone()], &mut CidSet::default()).await?.is_empty() {
+            if self
+                .lacking(vec![root.clone()], &mut CidSet::default())
+                .await?
+                .is_empty()
+            {
                 return self.list(root.cid).await;
             }
         }
@@ -91,13 +104,25 @@ impl<'a> Filler<'a> {
     }
 
     async fn list(&self, root: Cid) -> Result<()> {
-        let list = if self.is_reclaimed { RootList::Released } else { RootList::Own };
-        Ok(self.node.repo().pins().list_root(list, root, RootState::Normal).await?)
+        let list = if self.is_reclaimed {
+            RootList::Released
+        } else {
+            RootList::Own
+        };
+        Ok(self
+            .node
+            .repo()
+            .pins()
+            .list_root(list, root, RootState::Normal)
+            .await?)
     }
 
     /// Gets one block from the client, without storing it.
     pub async fn block(&mut self, cid: Cid) -> Result<LinkedBlock> {
-        let mut supplied = self.node.content().supplied_blocks(self.supplier.ask(vec![cid]).await?);
+        let mut supplied = self
+            .node
+            .content()
+            .supplied_blocks(self.supplier.ask(vec![cid]).await?);
 
         let mut found = None;
         while let Some(blocks) = supplied.try_next().await? {
@@ -109,14 +134,22 @@ impl<'a> Filler<'a> {
     /// Gets blocks from the client and stores them; others are ignored. Returns those that have links.
     async fn store_batch(&mut self, batch: Vec<Wanted>) -> Result<Vec<(Wanted, Block)>> {
         let cids = batch.iter().map(|wanted| wanted.cid).collect();
-        let mut supplied = self.node.content().supplied_blocks(self.supplier.ask(cids).await?);
+        let mut supplied = self
+            .node
+            .content()
+            .supplied_blocks(self.supplier.ask(cids).await?);
 
-        let mut open: HashMap<Cid, Wanted> = batch.into_iter().map(|wanted| (wanted.cid, wanted)).collect();
+        let mut open: HashMap<Cid, Wanted> = batch
+            .into_iter()
+            .map(|wanted| (wanted.cid, wanted))
+            .collect();
         let mut nodes = Vec::new();
         let mut node_bytes = 0;
         while let Some(mut blocks) = supplied.try_next().await? {
             blocks.retain(|linked| {
-                let Some(wanted) = open.remove(linked.block.cid()) else { return false };
+                let Some(wanted) = open.remove(linked.block.cid()) else {
+                    return false;
+                };
                 if !linked.links.is_empty() {
                     node_bytes += linked.block.data().len() as u64;
                     nodes.push((wanted, linked.block.clone()));
@@ -124,12 +157,17 @@ impl<'a> Filler<'a> {
                 true
             });
             if node_bytes > 4 * BATCH_BYTES {
-                return Err(UploadError::new(Kind::Invalid, "the blocks are larger than their links declare"));
+                return Err(UploadError::new(
+                    Kind::Invalid,
+                    "the blocks are larger than their links declare",
+                ));
             }
             self.node.repo().blocks().put(blocks).await?;
         }
 
-        open.keys().next().map_or(Ok(nodes), |cid| Err(not_supplied(cid)))
+        open.keys()
+            .next()
+            .map_or(Ok(nodes), |cid| Err(not_supplied(cid)))
     }
 
     /// The links of a block, in their order.
@@ -138,7 +176,12 @@ impl<'a> Filler<'a> {
         let links = match Codec::from(wanted.cid.codec()) {
             Codec::DagPb => PbNode::decode_shared(block.data())?.links,
             Codec::Raw => Vec::new(),
-            _ => return Err(UploadError::new(Kind::Invalid, format!("{} is neither dag-pb nor raw", wanted.cid))),
+            _ => {
+                return Err(UploadError::new(
+                    Kind::Invalid,
+                    format!("{} is neither dag-pb nor raw", wanted.cid),
+                ));
+            }
         };
 
         let mut bases = Vec::new();
@@ -153,7 +196,15 @@ impl<'a> Filler<'a> {
         }
 
         bases.resize(links.len(), None);
-        Ok(links.into_iter().zip(bases).map(|(link, base)| Wanted { cid: link.cid, bytes: link.tsize, base }).collect())
+        Ok(links
+            .into_iter()
+            .zip(bases)
+            .map(|(link, base)| Wanted {
+                cid: link.cid,
+                bytes: link.tsize,
+                base,
+            })
+            .collect())
     }
 
     /// Those links that neither this node nor another member has, the first one last.
@@ -166,7 +217,11 @@ impl<'a> Filler<'a> {
         let mut lacking = Vec::new();
         let mut runs: Vec<(Arc<_>, Vec<Wanted>)> = Vec::new();
         for (link, is_complete) in links.into_iter().zip(are_complete) {
-            let origin = link.base.as_ref().filter(|base| base.has_all_of(&link.cid)).map(|base| base.origin.clone());
+            let origin = link
+                .base
+                .as_ref()
+                .filter(|base| base.has_all_of(&link.cid))
+                .map(|base| base.origin.clone());
             match (origin, runs.last_mut()) {
                 _ if is_complete => {}
                 (None, _) => lacking.push(link),
@@ -195,7 +250,10 @@ impl<'a> Filler<'a> {
     }
 
     fn note_failure(&mut self, error: &str) {
-        tracing::info!(error, "an upload gets unchanged blocks from its client, as members do not send them");
+        tracing::info!(
+            error,
+            "an upload gets unchanged blocks from its client, as members do not send them"
+        );
         self.fetch_failures += 1;
     }
 }
@@ -217,9 +275,15 @@ pub(super) fn check_pending(links: usize) -> Result<()> {
     if links <= MAX_PENDING_LINKS {
         return Ok(());
     }
-    Err(UploadError::new(Kind::Invalid, format!("an upload may have {MAX_PENDING_LINKS} links waiting")))
+    Err(UploadError::new(
+        Kind::Invalid,
+        format!("an upload may have {MAX_PENDING_LINKS} links waiting"),
+    ))
 }
 
 fn not_supplied(cid: &Cid) -> UploadError {
-    UploadError::new(Kind::Invalid, format!("the request lacks the wanted block {cid}"))
+    UploadError::new(
+        Kind::Invalid,
+        format!("the request lacks the wanted block {cid}"),
+    )
 }

@@ -42,12 +42,20 @@ pub(super) struct Leases<'a> {
 
 impl<'a> Leases<'a> {
     pub fn new(cluster: &'a Cluster, root: Cid, pool: Option<Pool>) -> Self {
-        Leases { cluster, owner: format!("upload:{root}"), pool, needed: HashMap::new(), renewed: time::now() }
+        Leases {
+            cluster,
+            owner: format!("upload:{root}"),
+            pool,
+            needed: HashMap::new(),
+            renewed: time::now(),
+        }
     }
 
     /// Notes roots for a later [`Leases::spread`], and leases those that the cluster knows.
     pub async fn require(&mut self, roots: &[Cid]) -> Result<Vec<Presence>> {
-        roots.iter().for_each(|root| *self.needed.entry(*root).or_default() += 1);
+        roots
+            .iter()
+            .for_each(|root| *self.needed.entry(*root).or_default() += 1);
 
         // The lease comes before the look at the copies, as their other pins may go at any time.
         let leased = self.take_known(roots).await?;
@@ -57,7 +65,10 @@ impl<'a> Leases<'a> {
                 found.insert(*root, self.presence(*root, verdict).await?);
             }
         }
-        Ok(roots.iter().map(|root| found.get(root).copied().unwrap_or(Presence::Absent)).collect())
+        Ok(roots
+            .iter()
+            .map(|root| found.get(root).copied().unwrap_or(Presence::Absent))
+            .collect())
     }
 
     /// Leases roots. This node holds what it stores of them until they are copied.
@@ -70,7 +81,10 @@ impl<'a> Leases<'a> {
     pub async fn spread(&mut self, node: Cid, parts: Vec<Part>) -> Result<()> {
         let mut roots: Vec<Cid> = parts.iter().map(|part| part.root).collect();
         if self.verdicts(&roots).await?.contains(&Verdict::Unpinned) {
-            return Err(UploadError::new(Kind::Conflict, "the pins of this upload were removed"));
+            return Err(UploadError::new(
+                Kind::Conflict,
+                "the pins of this upload were removed",
+            ));
         }
         Box::pin(self.cluster.hold_spread(self.entry(node), self.pool, parts)).await?;
 
@@ -85,7 +99,11 @@ impl<'a> Leases<'a> {
         }
         self.needed.retain(|_, count| *count > 0);
         roots.retain(|root| !self.needed.contains_key(root));
-        Ok(Box::pin(self.cluster.release_pins(&Owner::Named(self.owner.clone()), Some(roots))).await?)
+        Ok(Box::pin(
+            self.cluster
+                .release_pins(&Owner::Named(self.owner.clone()), Some(roots)),
+        )
+        .await?)
     }
 
     pub async fn renew_if_due(&mut self) -> Result<()> {
@@ -115,7 +133,11 @@ impl<'a> Leases<'a> {
             return Ok(Presence::Copied);
         }
         let status = Box::pin(self.cluster.pin_status(root)).await?;
-        Ok(if status.as_ref().is_some_and(has_minimum) { Presence::Weak } else { Presence::Lacking })
+        Ok(if status.as_ref().is_some_and(has_minimum) {
+            Presence::Weak
+        } else {
+            Presence::Lacking
+        })
     }
 
     async fn verdicts(&self, roots: &[Cid]) -> Result<Vec<Verdict>> {
@@ -123,6 +145,9 @@ impl<'a> Leases<'a> {
     }
 
     fn entry(&self, root: Cid) -> Entry {
-        Entry { expires_ms: Some(self.cluster.time_in(LEASE)), ..Entry::new(&self.owner, root) }
+        Entry {
+            expires_ms: Some(self.cluster.time_in(LEASE)),
+            ..Entry::new(&self.owner, root)
+        }
     }
 }

@@ -36,7 +36,10 @@ pub(crate) struct UploadError {
 
 impl UploadError {
     pub fn new(kind: Kind, message: impl Into<String>) -> UploadError {
-        UploadError { kind, message: message.into() }
+        UploadError {
+            kind,
+            message: message.into(),
+        }
     }
 }
 
@@ -71,47 +74,90 @@ pub(crate) enum Received {
     /// This node has all blocks.
     Whole(HoldGuard),
     /// The cluster keeps the root for `lease_owner`.
-    Streamed { lease_owner: String, warnings: Vec<String> },
+    Streamed {
+        lease_owner: String,
+        warnings: Vec<String>,
+    },
 }
 
 impl Node {
     /// `None` if this node takes `bytes` whole. It does so for its own pin whenever it has the space.
-    pub(crate) async fn streaming(&self, bytes: u64, pool: Option<Pool>, is_pinned: bool) -> Result<Option<Streaming>> {
-        let Some((cluster, pool)) = self.as_member().zip(pool) else { return Ok(None) };
+    pub(crate) async fn streaming(
+        &self,
+        bytes: u64,
+        pool: Option<Pool>,
+        is_pinned: bool,
+    ) -> Result<Option<Streaming>> {
+        let Some((cluster, pool)) = self.as_member().zip(pool) else {
+            return Ok(None);
+        };
         if bytes <= 2 * MIN_PART_BYTES {
             return Ok(None);
         }
-        let Some(limits) = Box::pin(cluster.part_limits(pool)).await? else { return Ok(None) };
+        let Some(limits) = Box::pin(cluster.part_limits(pool)).await? else {
+            return Ok(None);
+        };
 
         let prefers_whole = is_pinned || bytes <= limits.whole_pin() || !limits.can_share;
         if prefers_whole && self.has_space_for(bytes).await {
             return Ok(None);
         }
         let share = self.repo().blocks().capacity().unwrap_or(u64::MAX) / PARTS_PER_CAPACITY;
-        let part_bytes = limits.part_bytes.min(1 << share.max(MIN_PART_BYTES).ilog2());
-        Ok(Some(Streaming { part_bytes, room: limits.room }))
+        let part_bytes = limits
+            .part_bytes
+            .min(1 << share.max(MIN_PART_BYTES).ilog2());
+        Ok(Some(Streaming {
+            part_bytes,
+            room: limits.room,
+        }))
     }
 
     /// Completes a DAG, on this node or in the cluster.
-    pub(crate) async fn receive(&self, upload: &Upload, supplier: &mut Supplier) -> Result<Received> {
-        let &Upload { root, bytes, pool, ref options, .. } = upload;
+    pub(crate) async fn receive(
+        &self,
+        upload: &Upload,
+        supplier: &mut Supplier,
+    ) -> Result<Received> {
+        let &Upload {
+            root,
+            bytes,
+            pool,
+            ref options,
+            ..
+        } = upload;
         let streaming = if options.pin && self.content().is_complete(root).await? {
             None
         } else {
             self.streaming(bytes, pool, options.pin).await?
         };
 
-        let wanted = Wanted { cid: root, bytes, base: Box::pin(base::of_upload(self, upload)).await };
-        let is_reclaimed = streaming.is_some() || (self.as_member().is_some() && upload.version_of.is_some());
+        let wanted = Wanted {
+            cid: root,
+            bytes,
+            base: Box::pin(base::of_upload(self, upload)).await,
+        };
+        let is_reclaimed =
+            streaming.is_some() || (self.as_member().is_some() && upload.version_of.is_some());
         let mut filler = Filler::new(self, supplier, is_reclaimed);
         if let Some((cluster, streaming)) = self.as_member().zip(streaming) {
-            return Box::pin(spread::stream(filler, cluster, upload, wanted, streaming.part_bytes)).await;
+            return Box::pin(spread::stream(
+                filler,
+                cluster,
+                upload,
+                wanted,
+                streaming.part_bytes,
+            ))
+            .await;
         }
 
         let hold = self.content().hold(root).await?;
         Box::pin(filler.fill(wanted)).await?;
 
-        let content = self.content().for_purpose(if is_reclaimed { Purpose::Job } else { Purpose::User });
+        let content = self.content().for_purpose(if is_reclaimed {
+            Purpose::Job
+        } else {
+            Purpose::User
+        });
         content.commit_supplied(root, options).await?;
         Ok(Received::Whole(hold))
     }
@@ -119,13 +165,18 @@ impl Node {
     /// The cluster, if this node is one of its masters or workers.
     pub(crate) fn as_member(&self) -> Option<&Cluster> {
         let cluster = &self.online().ok()?.cluster;
-        cluster.membership().is_some_and(|member| member.role != Role::Leecher).then_some(cluster)
+        cluster
+            .membership()
+            .is_some_and(|member| member.role != Role::Leecher)
+            .then_some(cluster)
     }
 
     /// Reclaims released blocks if that may help.
     async fn has_space_for(&self, bytes: u64) -> bool {
         let blocks = self.repo().blocks();
-        let Some(capacity) = blocks.capacity() else { return true };
+        let Some(capacity) = blocks.capacity() else {
+            return true;
+        };
 
         // With the records around the blocks.
         let needed = bytes.saturating_add(bytes / 16);

@@ -24,7 +24,10 @@ type Car = BoxStream<'static, io::Result<Bytes>>;
 /// The reply to a request.
 pub(crate) enum Step {
     Wanted(Vec<Cid>),
-    Done { lease_owner: Option<String>, warnings: Vec<String> },
+    Done {
+        lease_owner: Option<String>,
+        warnings: Vec<String>,
+    },
 }
 
 struct Call {
@@ -42,7 +45,10 @@ impl Sessions {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, calls| !calls.is_closed());
         if all.len() >= MAX_SESSIONS {
-            return Err(UploadError::new(Kind::Busy, format!("{MAX_SESSIONS} uploads are running; try again later")));
+            return Err(UploadError::new(
+                Kind::Busy,
+                format!("{MAX_SESSIONS} uploads are running; try again later"),
+            ));
         }
 
         let id = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
@@ -50,11 +56,24 @@ impl Sessions {
         all.insert(id.clone(), sender);
 
         let (reply, step) = oneshot::channel();
-        Ok((id, Supplier { calls, reply: Some(reply) }, async move { step.await.map_err(|_| ended())? }))
+        Ok((
+            id,
+            Supplier {
+                calls,
+                reply: Some(reply),
+            },
+            async move { step.await.map_err(|_| ended())? },
+        ))
     }
 
     pub async fn supply(&self, id: &str, car: Car) -> Result<Step> {
-        let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned().ok_or_else(ended)?;
+        let calls = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(id)
+            .cloned()
+            .ok_or_else(ended)?;
         let (reply, step) = oneshot::channel();
         calls.send(Call { car, reply }).await.map_err(|_| ended())?;
         step.await.map_err(|_| ended())?
@@ -69,15 +88,26 @@ pub(crate) struct Supplier {
 
 impl Supplier {
     pub(super) async fn ask(&mut self, cids: Vec<Cid>) -> Result<Car> {
-        self.reply.take().ok_or_else(ended)?.send(Ok(Step::Wanted(cids))).map_err(|_| ended())?;
+        self.reply
+            .take()
+            .ok_or_else(ended)?
+            .send(Ok(Step::Wanted(cids)))
+            .map_err(|_| ended())?;
 
-        let call = tokio::time::timeout(IDLE_TIMEOUT, self.calls.recv()).await.ok().flatten().ok_or_else(ended)?;
+        let call = tokio::time::timeout(IDLE_TIMEOUT, self.calls.recv())
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(ended)?;
         self.reply = Some(call.reply);
         Ok(call.car)
     }
 
     /// Awaits `work`, unless the client goes away.
-    pub(super) async fn while_waiting<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(super) async fn while_waiting<T>(
+        &mut self,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
         let reply = self.reply.as_mut().ok_or_else(ended)?;
         tokio::select! {
             biased;

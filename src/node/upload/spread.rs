@@ -26,7 +26,10 @@ struct Branch {
 
 impl Branch {
     fn sized_links(&self) -> Vec<(Cid, u64)> {
-        self.links.iter().map(|link| (link.cid, link.bytes)).collect()
+        self.links
+            .iter()
+            .map(|link| (link.cid, link.bytes))
+            .collect()
     }
 }
 
@@ -57,13 +60,23 @@ pub(super) async fn stream<'a>(
 ) -> Result<Received> {
     let leases = Leases::new(cluster, root.cid, upload.pool);
     let window = Window::new(filler.node, cluster);
-    let mut streamer = Streamer { filler, cluster, leases, window, part_bytes, open: Vec::new() };
+    let mut streamer = Streamer {
+        filler,
+        cluster,
+        leases,
+        window,
+        part_bytes,
+        open: Vec::new(),
+    };
 
     // A push waits for the copies itself, unless it is told not to.
     let outcome = Box::pin(streamer.run(root, upload.version_of.is_none())).await;
     let lease_owner = streamer.leases.owner;
     match outcome {
-        Ok(()) => Ok(Received::Streamed { lease_owner, warnings: Vec::from_iter(streamer.window.warning()) }),
+        Ok(()) => Ok(Received::Streamed {
+            lease_owner,
+            warnings: Vec::from_iter(streamer.window.warning()),
+        }),
         Err(UploadError { kind, message }) => Err(UploadError::new(
             kind,
             format!(
@@ -77,7 +90,12 @@ pub(super) async fn stream<'a>(
 impl Streamer<'_> {
     async fn run(&mut self, root: Wanted, waits_for_copies: bool) -> Result<()> {
         let cid = root.cid;
-        let whole = Part { root: cid, first: 0, count: 1, bytes: root.bytes };
+        let whole = Part {
+            root: cid,
+            first: 0,
+            count: 1,
+            bytes: root.bytes,
+        };
         if let Some((_, presence)) = self.lacking(&[whole]).await?.pop() {
             Box::pin(self.send(root, None, presence)).await?;
         }
@@ -85,7 +103,9 @@ impl Streamer<'_> {
         while let Some(mut node) = self.open.pop() {
             self.leases.renew_if_due().await?;
             let Some((part, presence)) = node.unsent.pop() else {
-                self.leases.spread(*node.branch.block.cid(), node.parts).await?;
+                self.leases
+                    .spread(*node.branch.block.cid(), node.parts)
+                    .await?;
                 continue;
             };
 
@@ -97,7 +117,10 @@ impl Streamer<'_> {
         if waits_for_copies {
             // The root too, as a holder may have cut it into other parts meanwhile.
             self.window.push(cid, 0);
-            self.filler.supplier.while_waiting(self.window.drain()).await?;
+            self.filler
+                .supplier
+                .while_waiting(self.window.drain())
+                .await?;
         }
 
         // The pin or the push that follows reads the root.
@@ -127,7 +150,12 @@ impl Streamer<'_> {
     }
 
     /// Leases a part, or opens it if it has to be cut. `branch` is its root, unless the client has that.
-    async fn send(&mut self, wanted: Wanted, mut branch: Option<Branch>, presence: Presence) -> Result<()> {
+    async fn send(
+        &mut self,
+        wanted: Wanted,
+        mut branch: Option<Branch>,
+        presence: Presence,
+    ) -> Result<()> {
         // A list of parts that is in the log stays, so those are the ones to repair.
         let mut parts = Vec::new();
         if presence == Presence::Lacking {
@@ -135,10 +163,14 @@ impl Streamer<'_> {
             parts.extend(location.parts.into_iter().map(|located| located.part));
         }
 
-        if (wanted.bytes > 2 * self.part_bytes || !parts.is_empty()) && self.open.len() < MAX_DEPTH {
+        if (wanted.bytes > 2 * self.part_bytes || !parts.is_empty()) && self.open.len() < MAX_DEPTH
+        {
             if branch.is_none() {
                 let block = self.filler.block(wanted.cid).await?.block;
-                branch = Some(Branch { links: self.filler.links(&wanted, &block).await?, block });
+                branch = Some(Branch {
+                    links: self.filler.links(&wanted, &block).await?,
+                    block,
+                });
             }
             if let Some(branch) = branch.take_if(|branch| !branch.links.is_empty()) {
                 return self.open_node(branch, parts).await;
@@ -158,7 +190,11 @@ impl Streamer<'_> {
         }
 
         let unsent = self.lacking(&parts).await?;
-        self.open.push(OpenNode { branch, parts, unsent });
+        self.open.push(OpenNode {
+            branch,
+            parts,
+            unsent,
+        });
         check_pending(self.open.iter().map(|node| node.branch.links.len()).sum())
     }
 
@@ -166,7 +202,10 @@ impl Streamer<'_> {
     async fn lease(&mut self, wanted: Wanted, branch: Option<Branch>) -> Result<()> {
         let Wanted { cid, bytes, .. } = wanted;
         let content = self.filler.node.content();
-        self.filler.supplier.while_waiting(self.window.admit(bytes)).await?;
+        self.filler
+            .supplier
+            .while_waiting(self.window.admit(bytes))
+            .await?;
 
         let _hold = content.hold(cid).await?;
         match branch {
@@ -174,8 +213,19 @@ impl Streamer<'_> {
             Some(Branch { block, links }) => {
                 let linked = dag::links(block.cid(), block.data())?;
                 let node_alone = self.node_alone(&linked)?;
-                Box::pin(self.filler.fill_below(LinkedBlock { block, links: linked }, links)).await?;
-                content.repo().blocks().put(Vec::from_iter(node_alone)).await?;
+                Box::pin(self.filler.fill_below(
+                    LinkedBlock {
+                        block,
+                        links: linked,
+                    },
+                    links,
+                ))
+                .await?;
+                content
+                    .repo()
+                    .blocks()
+                    .put(Vec::from_iter(node_alone))
+                    .await?;
             }
         }
         content.repo().blocks().sync().await?;
@@ -189,21 +239,43 @@ impl Streamer<'_> {
     fn node_alone(&self, links: &[Cid]) -> Result<Option<LinkedBlock>> {
         let block = self.open.last().map(|node| &node.branch.block);
         let kept = block.filter(|block| *links == [parts::block_alone(block.cid())]);
-        Ok(kept.map(|block| dag::with_links(block.clone(), None)).transpose()?)
+        Ok(kept
+            .map(|block| dag::with_links(block.clone(), None))
+            .transpose()?)
     }
 }
 
 /// A part of `node`, and its root if this node can build that.
 fn content_of(node: &Branch, part: &Part) -> Result<(Wanted, Option<Branch>)> {
     let cid = node.block.cid();
-    let mismatch = || UploadError::new(Kind::Corrupt, format!("the cluster's parts of {cid} do not match its links"));
+    let mismatch = || {
+        UploadError::new(
+            Kind::Corrupt,
+            format!("the cluster's parts of {cid} do not match its links"),
+        )
+    };
     let first = part.first as usize;
-    let links = node.links.get(first..first + part.count as usize).ok_or_else(mismatch)?;
+    let links = node
+        .links
+        .get(first..first + part.count as usize)
+        .ok_or_else(mismatch)?;
 
     let block = match links {
         [only] if only.cid == part.root => return Ok((only.clone(), None)),
-        [] if part.root == parts::block_alone(cid) => dag::with_links(node.block.clone(), None)?.block,
+        [] if part.root == parts::block_alone(cid) => {
+            dag::with_links(node.block.clone(), None)?.block
+        }
         _ => parts::manifest(cid, &node.sized_links(), part).ok_or_else(mismatch)?,
     };
-    Ok((Wanted { cid: part.root, bytes: part.bytes, base: None }, Some(Branch { block, links: links.to_vec() })))
+    Ok((
+        Wanted {
+            cid: part.root,
+            bytes: part.bytes,
+            base: None,
+        },
+        Some(Branch {
+            block,
+            links: links.to_vec(),
+        }),
+    ))
 }

@@ -44,17 +44,29 @@ pub(super) struct Window<'a> {
 
 impl<'a> Window<'a> {
     pub fn new(node: &'a Node, cluster: &'a Cluster) -> Self {
-        Window { node, cluster, parts: VecDeque::new(), weak: Vec::new(), weakest: None }
+        Window {
+            node,
+            cluster,
+            parts: VecDeque::new(),
+            weak: Vec::new(),
+            weakest: None,
+        }
     }
 
     pub fn push(&mut self, root: Cid, bytes: u64) {
-        self.parts.push_back(Uncopied { root, bytes, since: time::now() });
+        self.parts.push_back(Uncopied {
+            root,
+            bytes,
+            since: time::now(),
+        });
     }
 
     /// Waits until a part of this size may be stored. If nothing helps, storing it reports the lack of space.
     pub async fn admit(&mut self, bytes: u64) -> Result<()> {
         let capacity = self.node.repo().blocks().capacity().unwrap_or(u64::MAX);
-        let limit = (capacity / CAPACITY_DIVISOR).min(MAX_BYTES).saturating_sub(bytes);
+        let limit = (capacity / CAPACITY_DIVISOR)
+            .min(MAX_BYTES)
+            .saturating_sub(bytes);
         while self.bytes() > limit || self.parts.len() >= MAX_PARTS {
             self.settle_oldest().await?;
         }
@@ -81,21 +93,33 @@ impl<'a> Window<'a> {
 
     pub fn warning(&self) -> Option<String> {
         let (complete, target) = self.weakest?;
-        Some(format!("some parts got only {complete} of {target} copies; see 'ipfs-kit cluster status'"))
+        Some(format!(
+            "some parts got only {complete} of {target} copies; see 'ipfs-kit cluster status'"
+        ))
     }
 
     fn bytes(&self) -> u64 {
-        self.parts.iter().map(|part| part.bytes).fold(0, u64::saturating_add)
+        self.parts
+            .iter()
+            .map(|part| part.bytes)
+            .fold(0, u64::saturating_add)
     }
 
     async fn settle_oldest(&mut self) -> Result<()> {
-        let timeout = COPY_TIMEOUT + Duration::from_secs(self.bytes().min(MAX_BYTES) / MIN_BYTES_PER_SECOND);
-        let Some(part) = self.parts.pop_front() else { return Ok(()) };
+        let timeout =
+            COPY_TIMEOUT + Duration::from_secs(self.bytes().min(MAX_BYTES) / MIN_BYTES_PER_SECOND);
+        let Some(part) = self.parts.pop_front() else {
+            return Ok(());
+        };
 
         let status = self.wait_for_copies(&part, timeout).await?;
         if status.complete() < status.target as usize {
             self.weak.push(part.root);
-            self.weakest = self.weakest.into_iter().chain([(status.complete(), status.target)]).min();
+            self.weakest = self
+                .weakest
+                .into_iter()
+                .chain([(status.complete(), status.target)])
+                .min();
         }
         Ok(())
     }
@@ -108,20 +132,32 @@ impl<'a> Window<'a> {
         loop {
             let is_late = began.elapsed() >= timeout;
             match Box::pin(self.cluster.pin_status(part.root)).await {
-                Ok(Some(status)) if status.complete() >= status.target.max(1) as usize => return Ok(status),
-                Ok(Some(status)) if status.is_being_copied() && !is_late => last_activity = time::now(),
+                Ok(Some(status)) if status.complete() >= status.target.max(1) as usize => {
+                    return Ok(status);
+                }
+                Ok(Some(status)) if status.is_being_copied() && !is_late => {
+                    last_activity = time::now()
+                }
                 Ok(Some(status)) if has_minimum(&status) => {
                     if part.since.elapsed() >= SUBSTITUTE_WAIT {
                         return Ok(status);
                     }
                 }
-                Ok(Some(status)) if is_late || last_activity.max(began).elapsed() >= MINIMUM_TIMEOUT => {
+                Ok(Some(status))
+                    if is_late || last_activity.max(began).elapsed() >= MINIMUM_TIMEOUT =>
+                {
                     return Err(too_few_copies(status));
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => return Err(UploadError::new(Kind::Conflict, "the pins of this upload were removed")),
+                Ok(None) => {
+                    return Err(UploadError::new(
+                        Kind::Conflict,
+                        "the pins of this upload were removed",
+                    ));
+                }
                 Err(error) => {
-                    let is_transient = matches!(error.kind(), Kind::Offline | Kind::Busy | Kind::Timeout);
+                    let is_transient =
+                        matches!(error.kind(), Kind::Offline | Kind::Busy | Kind::Timeout);
                     if !is_transient || last_activity.max(began).elapsed() >= MINIMUM_TIMEOUT {
                         return Err(error.into());
                     }
@@ -147,7 +183,8 @@ impl<'a> Window<'a> {
         uploads.retain(|upload| weak.contains(&upload.root));
         pins.release_uploads(uploads).await?;
         for root in weak {
-            pins.list_root(RootList::Released, root, RootState::Leftover).await?;
+            pins.list_root(RootList::Released, root, RootState::Leftover)
+                .await?;
         }
         Ok(())
     }
@@ -158,13 +195,33 @@ pub(super) fn has_minimum(status: &PinStatus) -> bool {
 }
 
 fn too_few_copies(status: PinStatus) -> UploadError {
-    let counts = format!("{} of the {} copies that it needs", status.complete(), status.min.max(1));
-    let otherwise = if status.is_being_copied() { "members copy it too slowly" } else { "too few members are alive" };
+    let counts = format!(
+        "{} of the {} copies that it needs",
+        status.complete(),
+        status.min.max(1)
+    );
+    let otherwise = if status.is_being_copied() {
+        "members copy it too slowly"
+    } else {
+        "too few members are alive"
+    };
 
-    let failed = status.replicas.into_iter().find(|copy| copy.state == "failed");
+    let failed = status
+        .replicas
+        .into_iter()
+        .find(|copy| copy.state == "failed");
     let reason = failed.and_then(|copy| {
         let advice = "'ipfs-kit cluster usage' shows whether the cluster is full";
-        Some(format!("its holders cannot copy it, and {advice}. The member {} says: {}", copy.peer, copy.reason?))
+        Some(format!(
+            "its holders cannot copy it, and {advice}. The member {} says: {}",
+            copy.peer, copy.reason?
+        ))
     });
-    UploadError::new(Kind::Conflict, format!("a part has {counts}: {}", reason.as_deref().unwrap_or(otherwise)))
+    UploadError::new(
+        Kind::Conflict,
+        format!(
+            "a part has {counts}: {}",
+            reason.as_deref().unwrap_or(otherwise)
+        ),
+    )
 }

@@ -43,15 +43,28 @@ impl LocalRequests {
         }
 
         let mut audited = self.is_audited.subscribe();
-        let waited = tokio::time::timeout(FIRST_AUDIT_TIMEOUT, audited.wait_for(|is_done| *is_done)).await.map(drop);
-        waited.map_err(|_| PinningError::new(Kind::Busy, "this node is checking its pins for lost blocks; try again"))
+        let waited =
+            tokio::time::timeout(FIRST_AUDIT_TIMEOUT, audited.wait_for(|is_done| *is_done))
+                .await
+                .map(drop);
+        waited.map_err(|_| {
+            PinningError::new(
+                Kind::Busy,
+                "this node is checking its pins for lost blocks; try again",
+            )
+        })
     }
 
     async fn audit_all(&self) -> Result<(), PinningError> {
         let mut after = None;
         loop {
-            let mut page = self.content.repo().pins().holds_after(Some(OwnerKind::Request), after.as_ref(), PAGE)?;
-            self.audit(page.iter().map(|hold| hold.root).collect()).await?;
+            let mut page = self.content.repo().pins().holds_after(
+                Some(OwnerKind::Request),
+                after.as_ref(),
+                PAGE,
+            )?;
+            self.audit(page.iter().map(|hold| hold.root).collect())
+                .await?;
             after = page.pop();
             if after.is_none() {
                 return Ok(());
@@ -70,12 +83,25 @@ impl LocalRequests {
             return Ok(());
         }
 
-        tracing::warn!(roots = damaged.len(), "pin requests have lost blocks, which are fetched again");
-        self.write(move |writer| Ok(damaged.iter().try_for_each(|root| writer.reopen_requests(root))?)).await
+        tracing::warn!(
+            roots = damaged.len(),
+            "pin requests have lost blocks, which are fetched again"
+        );
+        self.write(move |writer| {
+            Ok(damaged
+                .iter()
+                .try_for_each(|root| writer.reopen_requests(root))?)
+        })
+        .await
     }
 
     /// Whether a root was complete once, and what remains of it is held.
     pub fn was_pinned(&self, root: Cid) -> Result<bool, PinningError> {
-        Ok(!self.content.repo().pins().holds(&Owner::new(OwnerKind::Request, root).key())?.is_empty())
+        Ok(!self
+            .content
+            .repo()
+            .pins()
+            .holds(&Owner::new(OwnerKind::Request, root).key())?
+            .is_empty())
     }
 }

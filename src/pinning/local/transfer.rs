@@ -27,7 +27,10 @@ fn rows_of(repo: &Repo) -> Rows {
 }
 
 /// The page of requests that follows `after`; empty at the end.
-pub(crate) async fn export_requests(repo: &Repo, after: Option<EntryId>) -> Result<Vec<Entry>, PinningError> {
+pub(crate) async fn export_requests(
+    repo: &Repo,
+    after: Option<EntryId>,
+) -> Result<Vec<Entry>, PinningError> {
     let rows = rows_of(repo);
     Ok(spawn_blocking(move || Catalog(&rows).entries_after(after.as_ref(), PAGE)).await??)
 }
@@ -39,13 +42,17 @@ pub(crate) async fn import_requests(
     running: Option<&Pinning>,
     entries: Vec<Entry>,
 ) -> Result<(), PinningError> {
-    entries.iter().try_for_each(Entry::check).map_err(|why| PinningError::new(Kind::Invalid, why))?;
+    entries
+        .iter()
+        .try_for_each(Entry::check)
+        .map_err(|why| PinningError::new(Kind::Invalid, why))?;
     let local = running.map(|pinning| &pinning.local);
 
     // The holds come first, so that `pinned` is true after a crash too.
     let holding = OptionFuture::from(local.map(|local| local.holding.read())).await;
     let offline = content.offline();
-    let entries = try_join_all(entries.into_iter().map(|entry| hold_roots(&offline, entry))).await?;
+    let entries =
+        try_join_all(entries.into_iter().map(|entry| hold_roots(&offline, entry))).await?;
 
     let rows = rows_of(content.repo());
     let writing = local.map(|local| local.writing.clone()).unwrap_or_default();
@@ -56,7 +63,13 @@ pub(crate) async fn import_requests(
         entries.iter().try_for_each(|entry| writer.import(entry))?;
 
         let mut batch = Batch::new();
-        tables::fill(&mut batch, view.into_changes().into_iter().map(|(_, key, value)| (TABLE, key, value)).collect());
+        tables::fill(
+            &mut batch,
+            view.into_changes()
+                .into_iter()
+                .map(|(_, key, value)| (TABLE, key, value))
+                .collect(),
+        );
         let Rows(KvTables(state)) = &rows;
         Ok::<_, PinningError>(state.commit(batch, Durability::Immediate)?)
     };
@@ -86,7 +99,10 @@ async fn hold_roots(content: &Content, mut entry: Entry) -> Result<Entry, Pinnin
 }
 
 async fn hold_if_complete(content: &Content, root: Cid) -> Result<bool, PinningError> {
-    match content.keep(&Owner::new(OwnerKind::Request, root), root).await {
+    match content
+        .keep(&Owner::new(OwnerKind::Request, root), root)
+        .await
+    {
         Err(ContentError::NotFoundOffline { .. }) => return Ok(false),
         kept => kept?,
     }

@@ -50,10 +50,17 @@ pub struct Selection {
 
 impl Selection {
     fn query(&self, limit: usize, before: Option<Timestamp>) -> String {
-        let cids = Some(Vec::from_iter(self.cids.iter().map(Cid::to_string)).join(",")).filter(|cids| !cids.is_empty());
+        let cids = Some(Vec::from_iter(self.cids.iter().map(Cid::to_string)).join(","))
+            .filter(|cids| !cids.is_empty());
         let mut query = format!("?limit={limit}&status={}", self.statuses.join(","));
-        for (name, value) in [("cid", cids), ("name", self.name.clone()), ("before", before.map(|at| at.to_string()))] {
-            query.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(&value, RESERVED))));
+        for (name, value) in [
+            ("cid", cids),
+            ("name", self.name.clone()),
+            ("before", before.map(|at| at.to_string())),
+        ] {
+            query.extend(
+                value.map(|value| format!("&{name}={}", utf8_percent_encode(&value, RESERVED))),
+            );
         }
         query
     }
@@ -84,25 +91,48 @@ impl Remote {
         if status.status == "pinned" {
             return Ok(status);
         }
-        let why = status.info.get("status_details").and_then(|why| why.as_str()).unwrap_or("it gives no reason");
-        Err(self.error(Kind::Conflict, &format!("failed to pin {}: {why}", status.pin.cid)))
+        let why = status
+            .info
+            .get("status_details")
+            .and_then(|why| why.as_str())
+            .unwrap_or("it gives no reason");
+        Err(self.error(
+            Kind::Conflict,
+            &format!("failed to pin {}: {why}", status.pin.cid),
+        ))
     }
 
     pub async fn remove(&self, id: &str) -> Result<(), PinningError> {
-        self.call(Method::DELETE, &path_of(id), Bytes::new()).await.map(drop)
+        self.call(Method::DELETE, &path_of(id), Bytes::new())
+            .await
+            .map(drop)
     }
 
     pub async fn count(&self, selection: &Selection) -> Result<u64, PinningError> {
-        Ok(self.parse::<PinResults>(&self.call(Method::GET, &selection.query(1, None), Bytes::new()).await?)?.count)
+        Ok(self
+            .parse::<PinResults>(
+                &self
+                    .call(Method::GET, &selection.query(1, None), Bytes::new())
+                    .await?,
+            )?
+            .count)
     }
 
     /// All selected requests, the newest first.
-    pub fn list(&self, selection: Selection) -> BoxStream<'static, Result<PinStatus, PinningError>> {
+    pub fn list(
+        &self,
+        selection: Selection,
+    ) -> BoxStream<'static, Result<PinStatus, PinningError>> {
         let start = (self.clone(), selection, Some(Cursor::default()));
         let pages = stream::try_unfold(start, |(remote, selection, cursor)| async move {
-            let Some(cursor) = cursor else { return Ok::<_, PinningError>(None) };
+            let Some(cursor) = cursor else {
+                return Ok::<_, PinningError>(None);
+            };
             let (page, next) = remote.page(&selection, cursor).await?;
-            Ok(Some((stream::iter(page).map(Ok), (remote, selection, next))))
+            Ok(Some((
+                stream::iter(page).map(Ok),
+                (remote, selection, next),
+            )))
         });
         pages.try_flatten().fuse().boxed()
     }
@@ -113,15 +143,32 @@ impl Remote {
         selection: &Selection,
         cursor: Cursor,
     ) -> Result<(Vec<PinStatus>, Option<Cursor>), PinningError> {
-        let body = self.call(Method::GET, &selection.query(MAX_LIMIT, cursor.before), Bytes::new()).await?;
+        let body = self
+            .call(
+                Method::GET,
+                &selection.query(MAX_LIMIT, cursor.before),
+                Bytes::new(),
+            )
+            .await?;
         let PinResults { count, mut results } = self.parse(&body)?;
         let is_last = results.is_empty() || count <= results.len() as u64;
-        let oldest = results.iter().filter_map(|status| status.created.parse::<Timestamp>().ok()).min();
-        let before = oldest.and_then(|oldest| oldest.checked_add(SignedDuration::from_millis(1)).ok());
-        if !is_last && before.is_none_or(|before| cursor.before.is_some_and(|last| last <= before)) {
-            return Err(self.error(Kind::Corrupt, "does not continue its list; select fewer pins by name or CID"));
+        let oldest = results
+            .iter()
+            .filter_map(|status| status.created.parse::<Timestamp>().ok())
+            .min();
+        let before =
+            oldest.and_then(|oldest| oldest.checked_add(SignedDuration::from_millis(1)).ok());
+        if !is_last && before.is_none_or(|before| cursor.before.is_some_and(|last| last <= before))
+        {
+            return Err(self.error(
+                Kind::Corrupt,
+                "does not continue its list; select fewer pins by name or CID",
+            ));
         }
-        let seen = results.iter().map(|status| status.requestid.clone()).collect();
+        let seen = results
+            .iter()
+            .map(|status| status.requestid.clone())
+            .collect();
         results.retain(|status| !cursor.seen.contains(&status.requestid));
         Ok((results, (!is_last).then_some(Cursor { before, seen })))
     }
@@ -129,13 +176,22 @@ impl Remote {
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, PinningError> {
         let mut retries = 0;
         loop {
-            let exchange =
-                tokio::time::timeout(CALL_LIMIT, Box::pin(self.exchange(method.clone(), path, body.clone())));
-            let response = exchange.await.map_err(|_| self.error(Kind::Timeout, "does not answer"))??;
-            let asked = response.headers().get(header::RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
+            let exchange = tokio::time::timeout(
+                CALL_LIMIT,
+                Box::pin(self.exchange(method.clone(), path, body.clone())),
+            );
+            let response = exchange
+                .await
+                .map_err(|_| self.error(Kind::Timeout, "does not answer"))??;
+            let asked = response
+                .headers()
+                .get(header::RETRY_AFTER)
+                .and_then(|after| after.to_str().ok()?.parse().ok());
             match (response.status(), asked.unwrap_or(1 << retries)) {
                 (status, _) if status.is_success() => return Ok(response.into_body()),
-                (StatusCode::TOO_MANY_REQUESTS, seconds @ ..=MAX_RETRY_AFTER) if retries < RETRIES => {
+                (StatusCode::TOO_MANY_REQUESTS, seconds @ ..=MAX_RETRY_AFTER)
+                    if retries < RETRIES =>
+                {
                     tokio::time::sleep(Duration::from_secs(seconds)).await;
                 }
                 (status, _) => return Err(self.refusal(status, response.body())),
@@ -144,23 +200,36 @@ impl Remote {
         }
     }
 
-    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<hyper::Response<Bytes>, PinningError> {
-        let mut request = hyper::Request::builder().method(method).uri(format!("{}/pins{path}", self.endpoint));
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<hyper::Response<Bytes>, PinningError> {
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(format!("{}/pins{path}", self.endpoint));
         request = request.header(header::AUTHORIZATION, format!("Bearer {}", self.key));
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
         let request = request.body(Body::from(body));
-        let request = request.map_err(|error| self.error(Kind::Invalid, &format!("cannot be called: {error}")))?;
+        let request = request
+            .map_err(|error| self.error(Kind::Invalid, &format!("cannot be called: {error}")))?;
         let response = self.http.send(request).await;
-        let (head, body) = response.map_err(|e| self.error(e.kind(), &format!("is unreachable: {e}")))?.into_parts();
+        let (head, body) = response
+            .map_err(|e| self.error(e.kind(), &format!("is unreachable: {e}")))?
+            .into_parts();
         let body = web::to_bytes(body, MAX_RESPONSE_BYTES).await;
-        let body = body.map_err(|error| self.error(Kind::Offline, &format!("sent no whole response: {error}")))?;
+        let body = body.map_err(|error| {
+            self.error(Kind::Offline, &format!("sent no whole response: {error}"))
+        })?;
         Ok(hyper::Response::from_parts(head, body))
     }
 
     fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, PinningError> {
-        let foreign = |error| format!("does not speak the Pinning Service API; check its endpoint ({error})");
+        let foreign =
+            |error| format!("does not speak the Pinning Service API; check its endpoint ({error})");
         serde_json::from_slice(body).map_err(|error| self.error(Kind::Corrupt, &foreign(error)))
     }
 
@@ -182,8 +251,13 @@ impl Remote {
 
     /// `what` may have text of the service.
     fn error(&self, kind: Kind, what: &str) -> PinningError {
-        let what = what.replace(&self.key, "KEY").replace(char::is_control, " ");
-        PinningError::new(kind, format!("the service '{}' {what:.MAX_MESSAGE_CHARS$}", self.name))
+        let what = what
+            .replace(&self.key, "KEY")
+            .replace(char::is_control, " ");
+        PinningError::new(
+            kind,
+            format!("the service '{}' {what:.MAX_MESSAGE_CHARS$}", self.name),
+        )
     }
 }
 

@@ -17,10 +17,21 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 
 /// The names of the repo's services that answer, and have pinned a CID.
 pub async fn holders(repo: &Path, cid: Cid) -> Vec<String> {
-    let selection = &Selection { name: None, cids: vec![cid], statuses: vec!["pinned"] };
-    let asked = Services::of(repo).all().unwrap_or_default().into_iter().map(|remote| async move {
-        let count = tokio::time::timeout(ASK_LIMIT, remote.count(selection)).await.ok()?.ok()?;
-        (count > 0).then_some(remote.name)
-    });
+    let selection = &Selection {
+        name: None,
+        cids: vec![cid],
+        statuses: vec!["pinned"],
+    };
+    let asked = Services::of(repo)
+        .all()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|remote| async move {
+            let count = tokio::time::timeout(ASK_LIMIT, remote.count(selection))
+                .await
+                .ok()?
+                .ok()?;
+            (count > 0).then_some(remote.name)
+        });
     join_all(asked).await.into_iter().flatten().collect()
 }

@@ -42,28 +42,52 @@ impl Services {
     /// All, by name.
     pub fn all(&self) -> Result<Vec<Remote>, PinningError> {
         let http = Client::new(ClientOptions::default())?;
-        let remote = |(name, Service { endpoint, key })| Remote { name, endpoint, key, http: http.clone() };
+        let remote = |(name, Service { endpoint, key })| Remote {
+            name,
+            endpoint,
+            key,
+            http: http.clone(),
+        };
         Ok(self.read()?.into_iter().map(remote).collect())
     }
 
     pub fn get(&self, name: &str) -> Result<Remote, PinningError> {
-        let advice = "service not known; 'ipfs-kit pin remote service ls' lists those that were added";
-        self.all()?.into_iter().find(|remote| remote.name == name).ok_or(PinningError::new(Kind::NotFound, advice))
+        let advice =
+            "service not known; 'ipfs-kit pin remote service ls' lists those that were added";
+        self.all()?
+            .into_iter()
+            .find(|remote| remote.name == name)
+            .ok_or(PinningError::new(Kind::NotFound, advice))
     }
 
     pub async fn add(self, name: &str, endpoint: &str, key: &str) -> Result<(), PinningError> {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || name.contains(char::is_control) {
-            return Err(invalid(format!("a service's name has 1 to {MAX_NAME_BYTES} bytes, and no control character")));
+            return Err(invalid(format!(
+                "a service's name has 1 to {MAX_NAME_BYTES} bytes, and no control character"
+            )));
         }
-        if !(1..=MAX_KEY_BYTES).contains(&key.len()) || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(invalid(format!("a service's key has 1 to {MAX_KEY_BYTES} ASCII characters, and no space")));
+        if !(1..=MAX_KEY_BYTES).contains(&key.len())
+            || !key.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return Err(invalid(format!(
+                "a service's key has 1 to {MAX_KEY_BYTES} ASCII characters, and no space"
+            )));
         }
-        let (name, service) = (name.to_owned(), Service { endpoint: normalized(endpoint)?, key: key.into() });
+        let (name, service) = (
+            name.to_owned(),
+            Service {
+                endpoint: normalized(endpoint)?,
+                key: key.into(),
+            },
+        );
         self.edit(move |services| match services.insert(name, service) {
-            Some(_) => Err(PinningError::new(Kind::Conflict, "service already present; remove it first")),
-            None if services.len() > MAX_SERVICES => {
-                Err(invalid(format!("a repo has at most {MAX_SERVICES} services")))
-            }
+            Some(_) => Err(PinningError::new(
+                Kind::Conflict,
+                "service already present; remove it first",
+            )),
+            None if services.len() > MAX_SERVICES => Err(invalid(format!(
+                "a repo has at most {MAX_SERVICES} services"
+            ))),
             None => Ok(()),
         })
         .await
@@ -111,7 +135,10 @@ impl Services {
     }
 
     fn failed(&self, error: &io::Error) -> PinningError {
-        PinningError::new(HasKind::kind(error), format!("cannot use {}: {error}", self.0.display()))
+        PinningError::new(
+            HasKind::kind(error),
+            format!("cannot use {}: {error}", self.0.display()),
+        )
     }
 }
 
@@ -121,13 +148,19 @@ fn invalid(message: impl Into<String>) -> PinningError {
 
 /// The errors do not quote the text: it may be the key, given in the wrong position.
 fn normalized(endpoint: &str) -> Result<String, PinningError> {
-    let url = Url::parse(endpoint).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+    let url = Url::parse(endpoint)
+        .ok()
+        .filter(|url| ["http", "https"].contains(&url.scheme()));
     let url = url.ok_or_else(|| invalid("service endpoint must be a valid HTTP URL"))?;
     if url.query().or(url.fragment()).or(url.password()).is_some() || !url.username().is_empty() {
-        return Err(invalid("a service's endpoint has no query, fragment or user"));
+        return Err(invalid(
+            "a service's endpoint has no query, fragment or user",
+        ));
     }
     if url.path().trim_end_matches('/').ends_with("/pins") {
-        return Err(invalid("give the service's endpoint without /pins at its end"));
+        return Err(invalid(
+            "give the service's endpoint without /pins at its end",
+        ));
     }
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }

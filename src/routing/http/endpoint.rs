@@ -40,7 +40,9 @@ pub(crate) fn is_endpoint(id: &PeerId) -> bool {
 /// A URL for display: without its path, unless that is one of the protocols' own.
 pub(crate) fn hide_path(url: &str) -> String {
     let host = url.find("://").map_or(0, |scheme| scheme + "://".len());
-    let Some(slash) = url[host..].find('/') else { return url.to_owned() };
+    let Some(slash) = url[host..].find('/') else {
+        return url.to_owned();
+    };
 
     let (origin, path) = url.split_at(host + slash);
     match path.trim_end_matches('/') {
@@ -59,10 +61,17 @@ fn normalize(text: &str) -> Result<String, String> {
         return Err(format!("{HIDDEN} in place of a URL's path"));
     }
 
-    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url = url.filter(|url| url.as_str().len() <= MAX_URL_BYTES && url.as_str().parse::<Uri>().is_ok());
-    let url =
-        url.ok_or_else(|| format!("'{:.80}', which is no URL that begins with https:// or http://", hide_path(text)))?;
+    let url = Url::parse(text)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url
+        .filter(|url| url.as_str().len() <= MAX_URL_BYTES && url.as_str().parse::<Uri>().is_ok());
+    let url = url.ok_or_else(|| {
+        format!(
+            "'{:.80}', which is no URL that begins with https:// or http://",
+            hide_path(text)
+        )
+    })?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
@@ -75,7 +84,11 @@ impl Endpoint {
     fn new(base: &str, providers_only: bool) -> Endpoint {
         let digest = [ID_MARK, &Sha256::digest(base)[..ID_DIGEST_BYTES]].concat();
         let id = PeerId::from_bytes(&[&[0, digest.len() as u8], &digest[..]].concat());
-        Endpoint { base: base.into(), id: id.expect("a short inline multihash is a peer id"), providers_only }
+        Endpoint {
+            base: base.into(),
+            id: id.expect("a short inline multihash is a peer id"),
+            providers_only,
+        }
     }
 
     /// A gateway's URL, with or without `/ipfs`. The error describes the text, as a noun.
@@ -88,13 +101,21 @@ impl Endpoint {
     pub(crate) fn router(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
         let providers_only = without(&url, &format!("{ROUTING_PATH}/providers"));
-        let root = providers_only.or(without(&url, ROUTING_PATH)).unwrap_or(&url);
-        Ok(Endpoint::new(&format!("{root}{ROUTING_PATH}"), providers_only.is_some()))
+        let root = providers_only
+            .or(without(&url, ROUTING_PATH))
+            .unwrap_or(&url);
+        Ok(Endpoint::new(
+            &format!("{root}{ROUTING_PATH}"),
+            providers_only.is_some(),
+        ))
     }
 
     /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests at any server nearby.
     pub(crate) fn provider(address: &Multiaddr) -> Option<Endpoint> {
-        let parts: Vec<_> = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
+        let parts: Vec<_> = address
+            .iter()
+            .filter(|part| !matches!(part, Protocol::P2p(_)))
+            .collect();
         let (host, port, security) = match &parts[..] {
             [host, Protocol::Tcp(port), security @ ..] => (host, *port, security),
             [host, security @ ..] => (host, 443, security),
@@ -108,9 +129,10 @@ impl Endpoint {
         let host = match host {
             Protocol::Ip4(ip) => url::Host::Ipv4(*ip),
             Protocol::Ip6(ip) => url::Host::Ipv6(*ip),
-            Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) | Protocol::Sni(name) => {
-                url::Host::parse(name).ok()?
-            }
+            Protocol::Dns(name)
+            | Protocol::Dns4(name)
+            | Protocol::Dns6(name)
+            | Protocol::Sni(name) => url::Host::parse(name).ok()?,
             _ => return None,
         };
         Endpoint::gateway(&format!("https://{host}:{port}")).ok()
@@ -123,18 +145,26 @@ impl Endpoint {
 
     /// The URL without its path, which may hold an access key.
     pub(crate) fn origin(&self) -> &str {
-        self.base.match_indices('/').nth(2).map_or(&self.base, |(path, _)| &self.base[..path])
+        self.base
+            .match_indices('/')
+            .nth(2)
+            .map_or(&self.base, |(path, _)| &self.base[..path])
     }
 
     /// A request without a body; `path` needs no escaping.
     pub(super) fn request(&self, method: Method, path: &str, accept: &'static str) -> Request {
-        let uri: Uri = format!("{}{path}", self.base).parse().expect("the base is a URI");
+        let uri: Uri = format!("{}{path}", self.base)
+            .parse()
+            .expect("the base is a URI");
         let mut request = Request::builder().method(method).header(ACCEPT, accept);
         // Under that name, gateways redirect to a subdomain.
         if uri.scheme_str() == Some("http") && uri.host() == Some("localhost") {
             request = request.header(HOST, format!("127.0.0.1:{}", uri.port_u16().unwrap_or(80)));
         }
-        request.uri(uri).body(Body::empty()).expect("the headers are valid")
+        request
+            .uri(uri)
+            .body(Body::empty())
+            .expect("the headers are valid")
     }
 }
 
@@ -157,15 +187,32 @@ mod tests {
     #[test]
     fn spellings_of_a_url_share_one_id() {
         let plain = Endpoint::gateway("https://a.example").unwrap();
-        assert_eq!(Endpoint::gateway("HTTPS://A.example:443/ipfs/").unwrap(), plain);
-        assert_eq!(Endpoint::gateway("http://ipfs/").unwrap().to_string(), "http://ipfs");
-        for text in ["https://a.example", "https://a.example/routing/v1/", "https://a.example/routing/v1/providers"] {
+        assert_eq!(
+            Endpoint::gateway("HTTPS://A.example:443/ipfs/").unwrap(),
+            plain
+        );
+        assert_eq!(
+            Endpoint::gateway("http://ipfs/").unwrap().to_string(),
+            "http://ipfs"
+        );
+        for text in [
+            "https://a.example",
+            "https://a.example/routing/v1/",
+            "https://a.example/routing/v1/providers",
+        ] {
             let router = Endpoint::router(text).unwrap();
             assert_eq!(&*router.base, "https://a.example/routing/v1");
-            assert!(router.providers_only == text.ends_with("providers") && router.id() != plain.id());
+            assert!(
+                router.providers_only == text.ends_with("providers") && router.id() != plain.id()
+            );
         }
         assert!(is_endpoint(&plain.id()) && !is_endpoint(&PeerId::random()));
-        for wrong in ["a.example", "localhost:8080", "ftp://a.example", "https://me:secret@a.example"] {
+        for wrong in [
+            "a.example",
+            "localhost:8080",
+            "ftp://a.example",
+            "https://me:secret@a.example",
+        ] {
             assert!(!Endpoint::gateway(wrong).unwrap_err().contains("secret"));
         }
     }
@@ -176,12 +223,20 @@ mod tests {
             ("/dns4/a.example/tcp/443/https", Some("https://a.example")),
             ("/dns/a.example/https", Some("https://a.example")),
             ("/ip6/::1/tcp/8/tls/http", Some("https://[::1]:8")),
-            ("/ip4/127.0.0.1/tcp/8/tls/sni/a.example/http", Some("https://a.example:8")),
+            (
+                "/ip4/127.0.0.1/tcp/8/tls/sni/a.example/http",
+                Some("https://a.example:8"),
+            ),
             ("/ip4/127.0.0.1/tcp/80/http", None),
             ("/dns/a.example/tcp/443/tls/ws", None),
             ("/dns/a.example\\admin/tcp/443/https", None),
         ] {
-            assert_eq!(Endpoint::provider(&address.parse().unwrap()).map(|found| found.to_string()).as_deref(), url);
+            assert_eq!(
+                Endpoint::provider(&address.parse().unwrap())
+                    .map(|found| found.to_string())
+                    .as_deref(),
+                url
+            );
         }
     }
 }

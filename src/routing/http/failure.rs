@@ -18,7 +18,10 @@ pub(crate) enum Failure {
     #[error("it does not answer")]
     Silent,
     #[error("it answers {status}")]
-    Status { status: StatusCode, retry_after: Duration },
+    Status {
+        status: StatusCode,
+        retry_after: Duration,
+    },
     /// A parked domain or a captive portal.
     #[error("it answers with a web page")]
     WebPage,
@@ -40,11 +43,27 @@ impl Failure {
     pub(crate) const NO_BLOCK: Failure = Failure::Malformed("no block");
 
     pub(super) fn of_status(response: &Response) -> Failure {
-        let stated = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let stated = response
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(|value| value.to_str().ok());
         let now = UNIX_EPOCH + Duration::from_millis(time::unix_ms());
-        let until = |text| httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
-        let wait = stated.and_then(|text| text.parse().map(Duration::from_secs).ok().or_else(|| until(text)));
-        Failure::Status { status: response.status(), retry_after: wait.unwrap_or_default().min(MAX_BACKOFF) }
+        let until = |text| {
+            httpdate::parse_http_date(text)
+                .ok()?
+                .duration_since(now)
+                .ok()
+        };
+        let wait = stated.and_then(|text| {
+            text.parse()
+                .map(Duration::from_secs)
+                .ok()
+                .or_else(|| until(text))
+        });
+        Failure::Status {
+            status: response.status(),
+            retry_after: wait.unwrap_or_default().min(MAX_BACKOFF),
+        }
     }
 
     /// Whether it may come from a rate limit. That of nginx answers 503 by default.
@@ -67,7 +86,9 @@ impl Failure {
 
     pub(crate) fn observation(&self) -> Observation {
         match self {
-            Failure::Transport(_) | Failure::Status { .. } | Failure::WebPage => Observation::DialFailed,
+            Failure::Transport(_) | Failure::Status { .. } | Failure::WebPage => {
+                Observation::DialFailed
+            }
             Failure::Silent => Observation::Timeout,
             Failure::Malformed(_) => Observation::HaveWithoutDelivery,
             Failure::WrongBytes => Observation::BadBytes,

@@ -19,7 +19,9 @@ impl HttpRouting {
     /// The routers that may be told a CID.
     fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = &Arc<Router>> {
         let key = cid.hash().to_bytes();
-        self.routers().iter().filter(move |router| self.0.net.filter().may_search(&router.endpoint.id(), &key))
+        self.routers()
+            .iter()
+            .filter(move |router| self.0.net.filter().may_search(&router.endpoint.id(), &key))
     }
 
     /// The providers that the routers name. A peer may have several records.
@@ -29,26 +31,48 @@ impl HttpRouting {
 
     async fn peer_at_routers(&self, peer: PeerId) -> Option<Vec<Multiaddr>> {
         let mut answers = stream::SelectAll::new();
-        answers.extend(self.routers().iter().filter(|router| router.is_general()).map(|router| router.peers(peer)));
+        answers.extend(
+            self.routers()
+                .iter()
+                .filter(|router| router.is_general())
+                .map(|router| router.peers(peer)),
+        );
         Some(answers.next().await?.addrs)
     }
 
     /// Up to `limit` providers from the DHT and the routers, each once.
-    pub(crate) async fn find_providers(&self, cid: &Cid, limit: usize) -> BoxStream<'static, ProviderRecord> {
-        let of_dht = self.0.net.dht().find_providers(&cid.hash().to_bytes(), limit).await;
+    pub(crate) async fn find_providers(
+        &self,
+        cid: &Cid,
+        limit: usize,
+    ) -> BoxStream<'static, ProviderRecord> {
+        let of_dht = self
+            .0
+            .net
+            .dht()
+            .find_providers(&cid.hash().to_bytes(), limit)
+            .await;
         let mut all = vec![ReceiverStream::new(of_dht).boxed()];
         for router in self.routers_for(cid) {
             let from = router.endpoint.id();
-            let convert = move |PeerRecord { peer, addrs, .. }| ProviderRecord { peer, addrs, from };
+            let convert =
+                move |PeerRecord { peer, addrs, .. }| ProviderRecord { peer, addrs, from };
             all.push(router.providers(cid).map(convert).boxed());
         }
         let mut seen = HashSet::new();
-        stream::select_all(all).filter(move |record| ready(seen.insert(record.peer))).take(limit).boxed()
+        stream::select_all(all)
+            .filter(move |record| ready(seen.insert(record.peer)))
+            .take(limit)
+            .boxed()
     }
 
     /// A peer's addresses, from the DHT or a router.
     pub(crate) async fn find_peer(&self, peer: PeerId) -> Result<Vec<Multiaddr>, NetError> {
-        first_success(self.0.net.dht().find_peer(peer).boxed(), self.peer_at_routers(peer).boxed()).await
+        first_success(
+            self.0.net.dht().find_peer(peer).boxed(),
+            self.peer_at_routers(peer).boxed(),
+        )
+        .await
     }
 
     /// Connects to a peer at its known addresses, or at those that the DHT or a router has.

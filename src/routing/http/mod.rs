@@ -65,7 +65,11 @@ pub(crate) enum ServiceKind {
 
 impl fmt::Display for ServiceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == ServiceKind::Router { "router" } else { "gateway" })
+        f.write_str(if *self == ServiceKind::Router {
+            "router"
+        } else {
+            "gateway"
+        })
     }
 }
 
@@ -93,17 +97,39 @@ struct Inner {
 
 impl HttpRouting {
     /// Contacts nothing yet. It fails only over the CA file.
-    pub(crate) fn new(net: Net, routing: Routing, options: HttpOptions) -> Result<HttpRouting, WebError> {
+    pub(crate) fn new(
+        net: Net,
+        routing: Routing,
+        options: HttpOptions,
+    ) -> Result<HttpRouting, WebError> {
         let client = |is_named| {
             let peers = net.peers().clone();
             let filter: IpFilter = Arc::new(move |ip| peers.may_contact(ip, is_named));
-            Client::new(ClientOptions { ca_file: options.ca_file.clone(), filter: Some(filter), ..Default::default() })
+            Client::new(ClientOptions {
+                ca_file: options.ca_file.clone(),
+                filter: Some(filter),
+                ..Default::default()
+            })
         };
         let (named, untrusted) = (client(true)?, client(false)?);
-        let router = |endpoint: &Endpoint| Arc::new(Router::new(endpoint.clone(), named.clone(), routing.clone()));
+        let router = |endpoint: &Endpoint| {
+            Arc::new(Router::new(
+                endpoint.clone(),
+                named.clone(),
+                routing.clone(),
+            ))
+        };
         let routers = options.routers.iter().map(router).collect();
         let providers = Mutex::new(LruCache::new(MAX_REMEMBERED));
-        Ok(HttpRouting(Arc::new(Inner { net, routing, options, routers, named, untrusted, providers })))
+        Ok(HttpRouting(Arc::new(Inner {
+            net,
+            routing,
+            options,
+            routers,
+            named,
+            untrusted,
+            providers,
+        })))
     }
 
     pub(crate) fn options(&self) -> &HttpOptions {
@@ -116,13 +142,27 @@ impl HttpRouting {
 
     /// The routers, then the gateways.
     pub(crate) fn services(&self) -> Vec<Service> {
-        let of = |kind| move |endpoint: &Endpoint| Service { kind, endpoint: endpoint.clone() };
-        let HttpOptions { routers, gateways, .. } = self.options();
-        routers.iter().map(of(ServiceKind::Router)).chain(gateways.iter().map(of(ServiceKind::Gateway))).collect()
+        let of = |kind| {
+            move |endpoint: &Endpoint| Service {
+                kind,
+                endpoint: endpoint.clone(),
+            }
+        };
+        let HttpOptions {
+            routers, gateways, ..
+        } = self.options();
+        routers
+            .iter()
+            .map(of(ServiceKind::Router))
+            .chain(gateways.iter().map(of(ServiceKind::Gateway)))
+            .collect()
     }
 
     fn providers(&self) -> MutexGuard<'_, LruCache<PeerId, Endpoint>> {
-        self.0.providers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .providers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The URL of a provider's address, if it is one of HTTPS.
@@ -135,9 +175,16 @@ impl HttpRouting {
     /// The URL that a reputation belongs to; `None` for that of a peer.
     pub(crate) fn describe(&self, id: &PeerId) -> Option<String> {
         is_endpoint(id).then(|| {
-            let named = self.services().into_iter().map(|service| service.endpoint).find(|named| named.id() == *id);
+            let named = self
+                .services()
+                .into_iter()
+                .map(|service| service.endpoint)
+                .find(|named| named.id() == *id);
             let known = named.or_else(|| self.providers().peek(id).cloned());
-            known.map_or_else(|| "a former HTTP source".into(), |endpoint| endpoint.origin().to_owned())
+            known.map_or_else(
+                || "a former HTTP source".into(),
+                |endpoint| endpoint.origin().to_owned(),
+            )
         })
     }
 
@@ -160,7 +207,9 @@ impl HttpRouting {
             self.0.named.send(request).await?
         } else {
             // Anyone can name any gateway as a provider; it is not to search on this node's behalf.
-            request.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+            request
+                .headers_mut()
+                .insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
             self.0.untrusted.send(request).await?
         };
         match response.status().as_u16() {
@@ -180,11 +229,16 @@ impl HttpRouting {
             ServiceKind::Gateway => (format!("/ipfs/{PROBE_CID}?format=raw"), RAW_BLOCK),
             ServiceKind::Router => (ROUTER_PROBE.to_owned(), records::JSON),
         };
-        let sending = self.0.named.send(endpoint.request(Method::GET, &path, media_type));
+        let sending = self
+            .0
+            .named
+            .send(endpoint.request(Method::GET, &path, media_type));
         let response = tokio::time::timeout(PROBE_TIMEOUT, sending).await??;
         match (service.kind, response.status().as_u16()) {
             (_, 200) if has_type(&response, "text/html") => return Err(Failure::WebPage),
-            (ServiceKind::Gateway, 200) if response.body().size_hint().lower() > 0 => return Err(Failure::NO_BLOCK),
+            (ServiceKind::Gateway, 200) if response.body().size_hint().lower() > 0 => {
+                return Err(Failure::NO_BLOCK);
+            }
             (_, 200) | (ServiceKind::Router, 400 | 422) => {}
             _ => return Err(Failure::of_status(&response)),
         }
@@ -195,7 +249,10 @@ impl HttpRouting {
 
 /// Whether a response has this media type, with any parameters.
 pub(crate) fn has_type(response: &Response, media_type: &str) -> bool {
-    let stated = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let stated = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
     stated
         .and_then(|value| value.split(';').next())
         .is_some_and(|stated| stated.trim().eq_ignore_ascii_case(media_type))

@@ -51,12 +51,26 @@ struct Document {
 impl PeerRecord {
     /// `None` for a record of an unknown schema. Addresses of unknown transports are left out.
     fn from_json(value: Value) -> Option<PeerRecord> {
-        let fields = Fields::deserialize(value).ok().filter(|fields| fields.id.len() <= MAX_TEXT_BYTES)?;
-        let addrs = fields.addrs.iter().flatten().filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
+        let fields = Fields::deserialize(value)
+            .ok()
+            .filter(|fields| fields.id.len() <= MAX_TEXT_BYTES)?;
+        let addrs = fields
+            .addrs
+            .iter()
+            .flatten()
+            .filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
         Some(PeerRecord {
             peer: cids::peer_named(&fields.id).filter(|peer| !super::is_endpoint(peer))?,
-            addrs: addrs.filter_map(|text| id_text::decode(text).ok()).take(MAX_ADDRESSES).collect(),
-            protocols: fields.protocols.into_iter().flatten().chain(fields.protocol).collect(),
+            addrs: addrs
+                .filter_map(|text| id_text::decode(text).ok())
+                .take(MAX_ADDRESSES)
+                .collect(),
+            protocols: fields
+                .protocols
+                .into_iter()
+                .flatten()
+                .chain(fields.protocol)
+                .collect(),
         })
     }
 
@@ -66,7 +80,11 @@ impl PeerRecord {
     }
 
     fn may_speak(&self, protocol: &str) -> bool {
-        self.protocols.is_empty() || self.protocols.iter().any(|stated| stated.eq_ignore_ascii_case(protocol))
+        self.protocols.is_empty()
+            || self
+                .protocols
+                .iter()
+                .any(|stated| stated.eq_ignore_ascii_case(protocol))
     }
 
     pub(crate) fn may_speak_bitswap(&self) -> bool {
@@ -87,7 +105,11 @@ pub(super) struct Decoder {
 
 impl Decoder {
     pub(super) fn new(is_lines: bool) -> Decoder {
-        Decoder { is_lines, pending: Vec::new(), received_bytes: 0 }
+        Decoder {
+            is_lines,
+            pending: Vec::new(),
+            received_bytes: 0,
+        }
     }
 
     /// The records that `piece` completes.
@@ -96,12 +118,19 @@ impl Decoder {
         if self.received_bytes > MAX_ANSWER_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        let Some(end) = piece.iter().rposition(|byte| *byte == b'\n').filter(|_| self.is_lines) else {
+        let Some(end) = piece
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .filter(|_| self.is_lines)
+        else {
             self.pending.extend_from_slice(piece);
             return Ok(Vec::new());
         };
         self.pending.extend_from_slice(&piece[..end]);
-        Ok(lines(&std::mem::replace(&mut self.pending, piece[end..].to_vec())))
+        Ok(lines(&std::mem::replace(
+            &mut self.pending,
+            piece[end..].to_vec(),
+        )))
     }
 
     /// The remaining records, at the end of the answer.
@@ -109,14 +138,21 @@ impl Decoder {
         if self.is_lines {
             return Ok(lines(&self.pending));
         }
-        let document: Document =
-            serde_json::from_slice(&self.pending).map_err(|_| Failure::Malformed("no list of records in JSON"))?;
-        Ok(document.records.into_iter().flatten().filter_map(PeerRecord::from_json).collect())
+        let document: Document = serde_json::from_slice(&self.pending)
+            .map_err(|_| Failure::Malformed("no list of records in JSON"))?;
+        Ok(document
+            .records
+            .into_iter()
+            .flatten()
+            .filter_map(PeerRecord::from_json)
+            .collect())
     }
 }
 
 fn lines(text: &[u8]) -> Vec<PeerRecord> {
-    let values = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
+    let values = text
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| serde_json::from_slice(line).ok());
     values.filter_map(PeerRecord::from_json).collect()
 }
 
@@ -132,7 +168,11 @@ impl Filter {
     pub(crate) fn parse(query: &str) -> Filter {
         let mut filter = Filter::default();
         for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
-            for name in value.to_ascii_lowercase().split(',').filter(|name| !name.is_empty()) {
+            for name in value
+                .to_ascii_lowercase()
+                .split(',')
+                .filter(|name| !name.is_empty())
+            {
                 match (&*key, name.strip_prefix('!')) {
                     ("filter-addrs", Some(name)) => filter.excluded.push(name.into()),
                     ("filter-addrs", None) => filter.transports.push(name.into()),
@@ -146,16 +186,28 @@ impl Filter {
 
     /// The record with its matching addresses, if it passes.
     pub(crate) fn apply(&self, mut record: PeerRecord) -> Option<PeerRecord> {
-        let speaks = |name: &String| if record.protocols.is_empty() { name == UNKNOWN } else { record.may_speak(name) };
+        let speaks = |name: &String| {
+            if record.protocols.is_empty() {
+                name == UNKNOWN
+            } else {
+                record.may_speak(name)
+            }
+        };
         if !self.protocols.is_empty() && !self.protocols.iter().any(speaks) {
             return None;
         }
         let is_unfiltered = self.transports.is_empty() && self.excluded.is_empty();
-        if is_unfiltered || record.addrs.is_empty() && self.transports.iter().any(|name| name == UNKNOWN) {
+        if is_unfiltered
+            || record.addrs.is_empty() && self.transports.iter().any(|name| name == UNKNOWN)
+        {
             return Some(record);
         }
         record.addrs.retain(|address| {
-            let has = |names: &[String]| address.protocol_stack().any(|part| names.iter().any(|name| name == part));
+            let has = |names: &[String]| {
+                address
+                    .protocol_stack()
+                    .any(|part| names.iter().any(|name| name == part))
+            };
             !has(&self.excluded) && (self.transports.is_empty() || has(&self.transports))
         });
         Some(record).filter(|record| !record.addrs.is_empty())
@@ -176,11 +228,27 @@ pub(crate) fn fuzz(data: &[u8]) {
     assert_eq!(decode(true, 7), decode(true, usize::MAX));
     let text = String::from_utf8_lossy(data);
     let filter = Filter::parse(text.lines().next().unwrap_or_default());
-    let records = [decode(true, 7), decode(false, 7)].into_iter().flatten().flatten();
-    let addresses = records.filter_map(|record| filter.apply(record)).flat_map(|record| record.addrs);
-    let named = [Endpoint::gateway(&text), Endpoint::router(&text)].into_iter().flatten();
-    for endpoint in addresses.filter_map(|address| Endpoint::provider(&address)).chain(named) {
-        assert!(endpoint.request(hyper::Method::GET, "/end", JSON).uri().path().ends_with("/end"));
+    let records = [decode(true, 7), decode(false, 7)]
+        .into_iter()
+        .flatten()
+        .flatten();
+    let addresses = records
+        .filter_map(|record| filter.apply(record))
+        .flat_map(|record| record.addrs);
+    let named = [Endpoint::gateway(&text), Endpoint::router(&text)]
+        .into_iter()
+        .flatten();
+    for endpoint in addresses
+        .filter_map(|address| Endpoint::provider(&address))
+        .chain(named)
+    {
+        assert!(
+            endpoint
+                .request(hyper::Method::GET, "/end", JSON)
+                .uri()
+                .path()
+                .ends_with("/end")
+        );
     }
 }
 
@@ -190,7 +258,11 @@ mod tests {
 
     fn record(addrs: &[&str]) -> PeerRecord {
         let addrs = addrs.iter().map(|text| text.parse().unwrap()).collect();
-        PeerRecord { peer: PeerId::random(), addrs, protocols: Vec::new() }
+        PeerRecord {
+            peer: PeerId::random(),
+            addrs,
+            protocols: Vec::new(),
+        }
     }
 
     #[test]
@@ -198,12 +270,27 @@ mod tests {
         let known = record(&["/ip4/127.0.0.1/tcp/1"]);
         let legacy = json!({"Protocol": "transport-bitswap", "ID": known.peer, "Addrs": ["/new/1"], "Protocols": null});
         let all = [json!({"Schema": "new", "ID": 7}), known.to_json(), legacy];
-        let lines = all.iter().map(Value::to_string).collect::<Vec<_>>().join("\r\n");
-        for (is_lines, text) in [(true, lines), (false, format!("{:#}", json!({"Peers": all})))] {
+        let lines = all
+            .iter()
+            .map(Value::to_string)
+            .collect::<Vec<_>>()
+            .join("\r\n");
+        for (is_lines, text) in [
+            (true, lines),
+            (false, format!("{:#}", json!({"Peers": all}))),
+        ] {
             let mut decoder = Decoder::new(is_lines);
-            let found = [decoder.push(text.as_bytes()).unwrap(), decoder.finish().unwrap()].concat();
+            let found = [
+                decoder.push(text.as_bytes()).unwrap(),
+                decoder.finish().unwrap(),
+            ]
+            .concat();
             assert_eq!((found.len(), &found[0]), (2, &known));
-            assert!(found[1].addrs.is_empty() && found[1].may_speak_bitswap() && !found[1].may_speak_http());
+            assert!(
+                found[1].addrs.is_empty()
+                    && found[1].may_speak_bitswap()
+                    && !found[1].may_speak_http()
+            );
             assert!(decoder.push(&vec![b' '; MAX_ANSWER_BYTES]).is_err());
         }
     }
@@ -217,10 +304,22 @@ mod tests {
             ("filter-addrs=!ip6", Some(1), None),
             ("filter-addrs=quic-v1%2C!ip6,unknown", None, Some(0)),
             ("filter-protocols=transport-bitswap", None, None),
-            ("filter-protocols=transport-bitswap,unknown", Some(2), Some(0)),
+            (
+                "filter-protocols=transport-bitswap,unknown",
+                Some(2),
+                Some(0),
+            ),
         ] {
-            let left = |record| Filter::parse(query).apply(record).map(|record| record.addrs.len());
-            assert_eq!((left(both.clone()), left(record(&[]))), (of_both, of_none), "{query}");
+            let left = |record| {
+                Filter::parse(query)
+                    .apply(record)
+                    .map(|record| record.addrs.len())
+            };
+            assert_eq!(
+                (left(both.clone()), left(record(&[]))),
+                (of_both, of_none),
+                "{query}"
+            );
         }
     }
 }

@@ -85,27 +85,46 @@ impl Router {
 
     /// The providers of `cid`, as they arrive.
     pub(super) fn providers(self: &Arc<Self>, cid: &Cid) -> BoxStream<'static, PeerRecord> {
-        self.records(format!("/providers/{}?{USABLE}", Cid::new_v1(cid.codec(), *cid.hash())))
+        self.records(format!(
+            "/providers/{}?{USABLE}",
+            Cid::new_v1(cid.codec(), *cid.hash())
+        ))
     }
 
     /// The records of `peer` that have addresses.
     pub(super) fn peers(self: &Arc<Self>, peer: PeerId) -> BoxStream<'static, PeerRecord> {
         let records = self.records(format!("/peers/{}", key_cid(peer)));
-        records.filter(move |record| ready(record.peer == peer && !record.addrs.is_empty())).boxed()
+        records
+            .filter(move |record| ready(record.peer == peer && !record.addrs.is_empty()))
+            .boxed()
     }
 
     /// The IPNS record of `name`, unverified.
     pub(crate) async fn get_name(&self, name: PeerId) -> Option<Bytes> {
-        let request = self.endpoint.request(Method::GET, &format!("/ipns/{}", key_cid(name)), IPNS_RECORD);
+        let request = self.endpoint.request(
+            Method::GET,
+            &format!("/ipns/{}", key_cid(name)),
+            IPNS_RECORD,
+        );
         let _permit = self.requests.acquire().await;
-        let response = self.send(request).await.filter(|response| has_type(response, IPNS_RECORD))?;
-        timeout(TIMEOUT, to_bytes(response.into_body(), MAX_RECORD_BYTES)).await.ok()?.ok()
+        let response = self
+            .send(request)
+            .await
+            .filter(|response| has_type(response, IPNS_RECORD))?;
+        timeout(TIMEOUT, to_bytes(response.into_body(), MAX_RECORD_BYTES))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Publishes an IPNS record; returns whether the router has taken it.
     pub(crate) async fn put_name(&self, name: PeerId, record: Bytes) -> bool {
-        let mut request = self.endpoint.request(Method::PUT, &format!("/ipns/{}", key_cid(name)), "*/*");
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(IPNS_RECORD));
+        let mut request =
+            self.endpoint
+                .request(Method::PUT, &format!("/ipns/{}", key_cid(name)), "*/*");
+        request
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static(IPNS_RECORD));
         *request.body_mut() = record.into();
         let _permit = self.requests.acquire().await;
         self.send(request).await.is_some()
@@ -114,7 +133,11 @@ impl Router {
     fn records(self: &Arc<Self>, path: String) -> BoxStream<'static, PeerRecord> {
         let (router, (found, records)) = (self.clone(), mpsc::channel(MAX_RECORDS));
         let reading = async move {
-            let request = router.endpoint.request(Method::GET, &path, "application/x-ndjson, application/json");
+            let request = router.endpoint.request(
+                Method::GET,
+                &path,
+                "application/x-ndjson, application/json",
+            );
             let _permit = router.requests.acquire().await;
             // A stream that is still open at the time limit is a long search, and no failure.
             if let Some(response) = router.send(request).await
@@ -124,18 +147,38 @@ impl Router {
             }
         };
         let reading = reading.into_stream().filter_map(|()| ready(None));
-        stream::select(ReceiverStream::new(records), reading).take(MAX_RECORDS).boxed()
+        stream::select(ReceiverStream::new(records), reading)
+            .take(MAX_RECORDS)
+            .boxed()
     }
 
     /// The successful response, if the router may be asked and has one.
     async fn send(&self, request: Request) -> Option<Response> {
         let (id, began) = (self.endpoint.id(), time::now());
-        if !self.routing.usable(&id) || time::unix_ms() < self.paused_until_ms.load(Relaxed) || self.is_silent() {
+        if !self.routing.usable(&id)
+            || time::unix_ms() < self.paused_until_ms.load(Relaxed)
+            || self.is_silent()
+        {
             return None;
         }
-        let response = self.exchange(request).await.inspect_err(|failure| self.failed(failure)).ok()?;
-        let answered = Observation::Delivered { bytes: 0, first_byte: began.elapsed(), whole: began.elapsed() };
-        self.routing.note(id, if response.is_some() { answered } else { Observation::DontHave });
+        let response = self
+            .exchange(request)
+            .await
+            .inspect_err(|failure| self.failed(failure))
+            .ok()?;
+        let answered = Observation::Delivered {
+            bytes: 0,
+            first_byte: began.elapsed(),
+            whole: began.elapsed(),
+        };
+        self.routing.note(
+            id,
+            if response.is_some() {
+                answered
+            } else {
+                Observation::DontHave
+            },
+        );
         response
     }
 
@@ -169,19 +212,25 @@ impl Router {
             return false;
         }
 
-        let probe = self.client.send(self.endpoint.request(Method::GET, ROUTER_PROBE, JSON));
+        let probe = self
+            .client
+            .send(self.endpoint.request(Method::GET, ROUTER_PROBE, JSON));
         if timeout(PROBE_TIMEOUT, probe).await.is_ok() {
             *probed = Some(time::now());
             return false;
         }
 
-        self.silent_until_ms.store(time::unix_ms() + PROBE_TTL.as_millis() as u64, Relaxed);
+        self.silent_until_ms
+            .store(time::unix_ms() + PROBE_TTL.as_millis() as u64, Relaxed);
         self.failed(&Failure::Silent);
         true
     }
 
     fn failed(&self, failure: &Failure) {
-        self.paused_until_ms.fetch_max(time::unix_ms() + failure.retry_after().as_millis() as u64, Relaxed);
+        self.paused_until_ms.fetch_max(
+            time::unix_ms() + failure.retry_after().as_millis() as u64,
+            Relaxed,
+        );
         // Requests that fail together count once.
         if self.routing.usable(&self.endpoint.id()) {
             tracing::info!(router = %self.endpoint, %failure, "a router failed");
@@ -194,7 +243,11 @@ async fn read(response: Response, found: mpsc::Sender<PeerRecord>) -> Result<(),
     let mut decoder = Decoder::new(has_type(&response, NDJSON));
     let mut pieces = response.into_body().into_data_stream();
     // The channel has capacity for all that are used.
-    let report = |records: Vec<PeerRecord>| records.into_iter().for_each(|record| drop(found.try_send(record)));
+    let report = |records: Vec<PeerRecord>| {
+        records
+            .into_iter()
+            .for_each(|record| drop(found.try_send(record)))
+    };
     while let Some(piece) = pieces.next().await {
         report(decoder.push(&piece.map_err(|_| Failure::CUT_OFF)?)?);
     }

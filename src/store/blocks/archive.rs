@@ -69,7 +69,8 @@ impl Amount {
 /// Holds the data of archived blocks.
 pub(crate) trait Archive: Send + Sync {
     /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its stubs are broken then.
-    fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block, StoreError>>;
+    fn read(&self, cid: Cid, at: PackOffset, size: u32)
+    -> BoxFuture<'_, Result<Block, StoreError>>;
     /// Whether this repo owns a pack and can read it now, by a cheap request or a recent answer. A loss breaks its stubs.
     fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool>;
     /// Compares the archive with what it should hold, without reading intact packs.
@@ -94,7 +95,11 @@ impl Blocks {
     /// Whether reading the block's data costs a request to the archive.
     pub(crate) fn is_archived(&self, cid: &Cid) -> bool {
         let key = self.key_of(cid);
-        self.inner.core.index().get(&key).is_some_and(|location| location.is_stub())
+        self.inner
+            .core
+            .index()
+            .get(&key)
+            .is_some_and(|location| location.is_stub())
     }
 
     /// All archived blocks.
@@ -107,16 +112,31 @@ impl Blocks {
         if !self.is_archived(cid) {
             return Ok(None);
         }
-        let found = self.inner.core.read_for(&cid.hash().to_bytes(), true, false).await?;
+        let found = self
+            .inner
+            .core
+            .read_for(&cid.hash().to_bytes(), true, false)
+            .await?;
         Ok(found.and_then(|(record, _)| Some(record.archived?.pack)))
     }
 
     /// Reads an archived block from memory, the disk cache or the archive.
-    pub(super) fn get_archived<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
+    pub(super) fn get_archived<'a>(
+        &'a self,
+        cid: &'a Cid,
+    ) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
         Box::pin(async move {
             let (core, key) = (&self.inner.core, self.key_of(cid));
-            let is_small = self.size(cid).await?.is_some_and(|size| size <= CACHED_BYTES);
-            if is_small && let Some(found) = core.cache.get(&key).filter(|found| found.cid.hash() == cid.hash()) {
+            let is_small = self
+                .size(cid)
+                .await?
+                .is_some_and(|size| size <= CACHED_BYTES);
+            if is_small
+                && let Some(found) = core
+                    .cache
+                    .get(&key)
+                    .filter(|found| found.cid.hash() == cid.hash())
+            {
                 return Ok(Some(found.data.clone()));
             }
             if let Some(cache) = self.disk_cache()
@@ -124,7 +144,9 @@ impl Blocks {
             {
                 return Ok(Some(data));
             }
-            let Some(NewBlock { block, links }) = self.load(cid).await? else { return Ok(None) };
+            let Some(NewBlock { block, links }) = self.load(cid).await? else {
+                return Ok(None);
+            };
             core.tiering.archive_hits.fetch_add(1, Ordering::Relaxed);
             if let Some(cache) = self.disk_cache() {
                 cache.put(block.clone()).await;
@@ -133,16 +155,27 @@ impl Blocks {
                 return Ok(Some(block.into_data()));
             }
             // A slice would keep the whole download in memory.
-            let (data, meta) = (Bytes::copy_from_slice(block.data()), Bytes::from(meta(block.cid(), &links)));
+            let (data, meta) = (
+                Bytes::copy_from_slice(block.data()),
+                Bytes::from(meta(block.cid(), &links)),
+            );
             let bytes = data.len() + meta.len();
-            let record = CheckedRecord { cid: *block.cid(), meta, data: data.clone(), archived: None };
+            let record = CheckedRecord {
+                cid: *block.cid(),
+                meta,
+                data: data.clone(),
+                archived: None,
+            };
             core.cache.put(key, Arc::new(record), bytes);
             Ok(Some(data))
         })
     }
 
     /// Reads and hashes a block wherever it is, under the CID of its put. No cache is used, and it counts as no read.
-    pub(crate) fn load<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
+    pub(crate) fn load<'a>(
+        &'a self,
+        cid: &'a Cid,
+    ) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
         Box::pin(async move {
             let (core, hash, key) = (&self.inner.core, cid.hash().to_bytes(), self.key_of(cid));
             let mut failed = None;
@@ -150,7 +183,8 @@ impl Blocks {
                 let block = match (record.archived, failed.take()) {
                     (None, _) => Block::verify(record.cid, record.data.clone()).ok(),
                     (Some(at), Some((tried, damage))) if at == tried => return Err(damage),
-                    (Some(at), _) => match self.read_archive(record.cid, at, location.size()).await {
+                    (Some(at), _) => match self.read_archive(record.cid, at, location.size()).await
+                    {
                         // The block may have moved, and its old pack may be deleted.
                         Err(damage) if damage.kind() == Kind::Corrupt => {
                             failed = Some((at, damage));
@@ -176,10 +210,14 @@ impl Blocks {
             loaded => return loaded,
         }
 
-        let Some((record, _)) = self.inner.core.read(&cid.hash().to_bytes(), false).await? else { return Ok(None) };
+        let Some((record, _)) = self.inner.core.read(&cid.hash().to_bytes(), false).await? else {
+            return Ok(None);
+        };
         let cached = self.get_archived(cid).await.ok().flatten();
         let block = cached.and_then(|data| Block::verify(record.cid, data).ok());
-        Ok(block.zip(record::meta_links(&record.meta)).map(|(block, links)| NewBlock { block, links }))
+        Ok(block
+            .zip(record::meta_links(&record.meta))
+            .map(|(block, links)| NewBlock { block, links }))
     }
 
     /// Checks the archive, if there is one, for a caller that goes on in any case.
@@ -192,8 +230,12 @@ impl Blocks {
     }
 
     async fn read_archive(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block, StoreError> {
-        let absent =
-            || StoreError::tier(Kind::Offline, format!("{cid} is archived, and this repo is open without its tiers"));
+        let absent = || {
+            StoreError::tier(
+                Kind::Offline,
+                format!("{cid} is archived, and this repo is open without its tiers"),
+            )
+        };
         self.archive().ok_or_else(absent)?.read(cid, at, size).await
     }
 
@@ -212,7 +254,13 @@ impl Blocks {
         for some in stubs.chunks(STUBS_PER_JOB) {
             let records = Vec::from_iter(some.iter().map(|stub| {
                 let (data_len, data) = record::stub(stub.size, stub.at);
-                MovedRecord::Other { cid: stub.cid.into(), meta: meta(&stub.cid, &stub.links), data, data_len, is_new }
+                MovedRecord::Other {
+                    cid: stub.cid.into(),
+                    meta: meta(&stub.cid, &stub.links),
+                    data,
+                    data_len,
+                    is_new,
+                }
             }));
             self.job(|reply| Job::Move(records, reply)).await?;
         }
@@ -221,7 +269,9 @@ impl Blocks {
 
     /// Replaces stubs by their blocks, which count as read. Durable after [`Blocks::sync`].
     pub(crate) async fn restore(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
-        self.inner.core.admit(blocks.iter().map(super::disk_size).sum())?;
+        self.inner
+            .core
+            .admit(blocks.iter().map(super::disk_size).sum())?;
         let records = Vec::from_iter(blocks.into_iter().map(|NewBlock { block, links }| {
             let (cid, data) = (*block.cid(), block.into_data());
             self.inner.core.tiering.touch(&self.key_of(&cid));
@@ -242,10 +292,18 @@ impl Blocks {
         // A cancelled caller may have left stubs in the queue.
         self.flush().await?;
         let core = Arc::clone(&self.inner.core);
-        let census = spawn_blocking(move || core.census(&listed)).await.map_err(|_| StoreError::Closed)??;
+        let census = spawn_blocking(move || core.census(&listed))
+            .await
+            .map_err(|_| StoreError::Closed)??;
         // Unlike a sync, this waits for the tombstones of blocks that have just left the index.
         self.flush().await?;
-        let mut is_exact = !self.has_unread() && !self.inner.core.tiering.lacks_tombstones.load(Ordering::Acquire);
+        let mut is_exact = !self.has_unread()
+            && !self
+                .inner
+                .core
+                .tiering
+                .lacks_tombstones
+                .load(Ordering::Acquire);
         for damage in self.lost().await? {
             is_exact &= match damage.cid {
                 Some(cid) => self.has(&cid).await?,
@@ -256,13 +314,19 @@ impl Blocks {
     }
 
     /// The readable stubs of as many of these packs as have [`MAX_LISTED_STUBS`] together, and of one at least, by their offsets.
-    pub(crate) async fn stubs_of_some(&self, packs: HashSet<u64>) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
+    pub(crate) async fn stubs_of_some(
+        &self,
+        packs: HashSet<u64>,
+    ) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let list = move || {
-            let mut listed: BTreeMap<u64, Vec<Stub>> = packs.into_iter().map(|pack| (pack, Vec::new())).collect();
+            let mut listed: BTreeMap<u64, Vec<Stub>> =
+                packs.into_iter().map(|pack| (pack, Vec::new())).collect();
             let mut count = 0;
             for stub in core.readable_stubs() {
-                let Some(stubs) = listed.get_mut(&stub.at.pack) else { continue };
+                let Some(stubs) = listed.get_mut(&stub.at.pack) else {
+                    continue;
+                };
                 stubs.push(stub);
                 count += 1;
                 while count > MAX_LISTED_STUBS && listed.len() > 1 {
@@ -270,7 +334,9 @@ impl Blocks {
                 }
             }
 
-            listed.values_mut().for_each(|stubs| stubs.sort_unstable_by_key(|stub| stub.at));
+            listed
+                .values_mut()
+                .for_each(|stubs| stubs.sort_unstable_by_key(|stub| stub.at));
             listed
         };
         spawn_blocking(list).await.map_err(|_| StoreError::Closed)
@@ -279,7 +345,8 @@ impl Blocks {
     /// The packs that readable stubs point into.
     pub(crate) async fn packs_in_use(&self) -> Result<HashSet<u64>, StoreError> {
         let core = Arc::clone(&self.inner.core);
-        let reading = spawn_blocking(move || core.readable_stubs().map(|stub| stub.at.pack).collect());
+        let reading =
+            spawn_blocking(move || core.readable_stubs().map(|stub| stub.at.pack).collect());
         reading.await.map_err(|_| StoreError::Closed)
     }
 }
@@ -308,13 +375,16 @@ impl Core {
     }
 
     fn readable_stubs(&self) -> impl Iterator<Item = Stub> {
-        self.stub_keys().filter_map(|key| Some(self.stub(&key).ok()??.0))
+        self.stub_keys()
+            .filter_map(|key| Some(self.stub(&key).ok()??.0))
     }
 
     fn census(&self, listed: &HashSet<u64>) -> Result<Census, StoreError> {
         let mut census = Census::default();
         for key in self.stub_keys() {
-            let Some((Stub { cid, size, at }, _)) = self.stub(&key)? else { continue };
+            let Some((Stub { cid, size, at }, _)) = self.stub(&key)? else {
+                continue;
+            };
             census.live.entry(at.pack).or_default().count(size);
             if listed.contains(&at.pack) {
                 census.listed.insert(at, cid);
@@ -328,13 +398,33 @@ impl Core {
         let io = StoreError::io("reading which packs are in use");
         // Compaction may move the stub meanwhile, but not this often.
         for _ in 0..8 {
-            let Some(location) = self.index().get(key).filter(|location| location.is_stub()) else { return Ok(None) };
-            let salt = self.index().segments.get(&location.segment).map(|info| info.salt);
-            let Some((salt, file)) = salt.zip(self.file(location.segment).map_err(&io)?) else { continue };
+            let Some(location) = self.index().get(key).filter(|location| location.is_stub()) else {
+                return Ok(None);
+            };
+            let salt = self
+                .index()
+                .segments
+                .get(&location.segment)
+                .map(|info| info.salt);
+            let Some((salt, file)) = salt.zip(self.file(location.segment).map_err(&io)?) else {
+                continue;
+            };
             let mut bytes = vec![0; location.total() as usize];
             read_at(&file, &mut bytes, location.offset.into()).map_err(&io)?;
-            if let Ok(CheckedRecord { cid, archived: Some(at), .. }) = record::check(&bytes.into(), salt, true) {
-                return Ok(Some((Stub { cid, size: location.size(), at }, location)));
+            if let Ok(CheckedRecord {
+                cid,
+                archived: Some(at),
+                ..
+            }) = record::check(&bytes.into(), salt, true)
+            {
+                return Ok(Some((
+                    Stub {
+                        cid,
+                        size: location.size(),
+                        at,
+                    },
+                    location,
+                )));
             }
         }
         Err(inexact())

@@ -39,7 +39,9 @@ impl BrokenStubs {
     }
 
     pub(super) fn remove(&mut self, key: &BlockKey) {
-        let Some(pack) = self.packs.remove(key) else { return };
+        let Some(pack) = self.packs.remove(key) else {
+            return;
+        };
         if let Some(count @ 2..) = self.counts.remove(&pack) {
             self.counts.insert(pack, count - 1);
         }
@@ -66,7 +68,9 @@ impl Blocks {
     pub(crate) async fn recorded_links(&self, cid: &Cid) -> Result<Vec<Cid>, StoreError> {
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
         let found = found.filter(|(record, _)| record.cid.codec() == cid.codec());
-        Ok(found.and_then(|(record, _)| record::meta_links(&record.meta)).unwrap_or_default())
+        Ok(found
+            .and_then(|(record, _)| record::meta_links(&record.meta))
+            .unwrap_or_default())
     }
 
     /// Makes all blocks of these packs count as absent. It reads every stub.
@@ -76,7 +80,9 @@ impl Blocks {
         }
 
         let core = Arc::clone(&self.inner.core);
-        spawn_blocking(move || core.mark_broken(&packs)).await.map_err(|_| StoreError::Closed)
+        spawn_blocking(move || core.mark_broken(&packs))
+            .await
+            .map_err(|_| StoreError::Closed)
     }
 
     /// The reverse of [`Blocks::mark_broken`].
@@ -89,14 +95,20 @@ impl Blocks {
     /// Whether the block is archived, and its pack is lost, out of reach or another repo's. A loss that this finds breaks the
     /// stubs of the pack.
     pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
-        let Some(archive) = self.archive() else { return Ok(false) };
-        let Some(pack) = Box::pin(self.pack_of(cid)).await? else { return Ok(false) };
+        let Some(archive) = self.archive() else {
+            return Ok(false);
+        };
+        let Some(pack) = Box::pin(self.pack_of(cid)).await? else {
+            return Ok(false);
+        };
         Ok(self.is_broken(cid) || !archive.has_pack(pack).await)
     }
 
     /// Stores the lost blocks that the disk cache has, and returns their number.
     pub(crate) async fn repair_from_cache(&self) -> Result<u64, StoreError> {
-        let Some(cache) = self.disk_cache() else { return Ok(0) };
+        let Some(cache) = self.disk_cache() else {
+            return Ok(0);
+        };
         let mut packs: HashSet<u64> = self.broken_packs().into_keys().collect();
         let mut repaired = 0;
 
@@ -104,13 +116,17 @@ impl Blocks {
             for (pack, stubs) in self.stubs_of_some(packs.clone()).await? {
                 packs.remove(&pack);
                 for Stub { cid, .. } in stubs {
-                    let cached = cache.get(&cid, None).await.and_then(|data| Block::verify(cid, data).ok());
+                    let cached = cache
+                        .get(&cid, None)
+                        .await
+                        .and_then(|data| Block::verify(cid, data).ok());
                     let Some(block) = cached else { continue };
 
                     // The links are those of the stub only if that is still there.
                     let links = self.recorded_links(&cid).await?;
                     if self.is_broken(&cid) {
-                        self.restore_when_it_fits(vec![NewBlock { block, links }]).await?;
+                        self.restore_when_it_fits(vec![NewBlock { block, links }])
+                            .await?;
                         repaired += 1;
                     }
                 }
@@ -136,7 +152,8 @@ impl Blocks {
     }
 
     async fn restore_when_it_fits(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
-        self.wait_for_space(blocks.iter().map(super::disk_size).sum()).await?;
+        self.wait_for_space(blocks.iter().map(super::disk_size).sum())
+            .await?;
         self.restore(blocks).await
     }
 }

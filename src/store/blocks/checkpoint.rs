@@ -53,8 +53,14 @@ pub(super) fn read(bytes: &[u8], segment_salt: Option<u64>) -> LoadedCheckpoint 
         covered: HEAD_BYTES as u64,
         ..LoadedCheckpoint::default()
     };
-    let Some(salt) = out.salt.filter(|salt| segment_salt.is_none_or(|s| s == *salt)) else {
-        return LoadedCheckpoint { covered: HEAD_BYTES as u64, ..LoadedCheckpoint::default() };
+    let Some(salt) = out
+        .salt
+        .filter(|salt| segment_salt.is_none_or(|s| s == *salt))
+    else {
+        return LoadedCheckpoint {
+            covered: HEAD_BYTES as u64,
+            ..LoadedCheckpoint::default()
+        };
     };
     out.end = HEAD_BYTES as u64;
     while let Some((from, to, body)) = chunk(&bytes[out.end as usize..], salt) {
@@ -91,13 +97,27 @@ pub(super) fn chunk_of(from: u32, to: u32, body: &[u8], salt: u64) -> Vec<u8> {
 
 fn entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
     while let Some((head, rest)) = body.split_at_checked(ENTRY_BYTES) {
-        let Some((hash, rest)) = rest.split_at_checked(head[13] as usize) else { return false };
-        let kind = if head[0] == RecordKind::Put as u8 { RecordKind::Put } else { RecordKind::Delete };
+        let Some((hash, rest)) = rest.split_at_checked(head[13] as usize) else {
+            return false;
+        };
+        let kind = if head[0] == RecordKind::Put as u8 {
+            RecordKind::Put
+        } else {
+            RecordKind::Delete
+        };
         let (offset, meta_len, data_len) = (u32_at(head, 1), u32_at(head, 5), u32_at(head, 9));
-        if meta_len as usize > MAX_META_BYTES || record::block_len(data_len) as usize > MAX_BLOCK_BYTES {
+        if meta_len as usize > MAX_META_BYTES
+            || record::block_len(data_len) as usize > MAX_BLOCK_BYTES
+        {
             return false;
         }
-        out.push(FoundRecord { kind, offset, meta_len, data_len, hash: hash.to_vec() });
+        out.push(FoundRecord {
+            kind,
+            offset,
+            meta_len,
+            data_len,
+            hash: hash.to_vec(),
+        });
         body = rest;
     }
     body.is_empty()
@@ -119,11 +139,23 @@ impl Checkpoint {
     /// Continues the file at `path` after its valid part, `loaded`, or creates it.
     pub(super) fn new(path: &Path, salt: u64, loaded: &LoadedCheckpoint) -> Checkpoint {
         let covered = loaded.covered as u32;
-        Checkpoint { path: path.into(), file: None, salt, end: loaded.end, covered, body: Vec::new() }
+        Checkpoint {
+            path: path.into(),
+            file: None,
+            salt,
+            end: loaded.end,
+            covered,
+            body: Vec::new(),
+        }
     }
 
     fn open(&mut self) -> io::Result<File> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(&self.path)?;
         file_len(&file, self.end)?;
         if self.end == 0 {
             file.write_all_at(&record::encode_head(self.salt), 0)?;
@@ -159,7 +191,12 @@ impl Checkpoint {
             if len == 0 {
                 break Ok(());
             }
-            let chunk = chunk_of(self.covered, covered, &self.body[written..written + len], self.salt);
+            let chunk = chunk_of(
+                self.covered,
+                covered,
+                &self.body[written..written + len],
+                self.salt,
+            );
             if let Err(e) = file.write_all_at(&chunk, self.end) {
                 break Err(e);
             }
@@ -177,8 +214,11 @@ impl Checkpoint {
     fn next_chunk(&self, at: usize, synced: u32) -> (usize, u32) {
         let (mut len, mut covered) = (0, self.covered);
         for _ in 0..CHUNK_ENTRIES {
-            let Some(head) = self.body[at + len..].get(..ENTRY_BYTES) else { break };
-            let end = u32_at(head, 1) + record::RECORD_BYTES as u32 + u32_at(head, 5) + u32_at(head, 9);
+            let Some(head) = self.body[at + len..].get(..ENTRY_BYTES) else {
+                break;
+            };
+            let end =
+                u32_at(head, 1) + record::RECORD_BYTES as u32 + u32_at(head, 5) + u32_at(head, 9);
             if end > synced {
                 break;
             }
@@ -199,7 +239,11 @@ pub(super) fn rewrite(path: &Path, salt: u64, found: &[FoundRecord], end: u64) -
 }
 
 fn file_len(file: &File, len: u64) -> io::Result<()> {
-    if file.metadata()?.len() == len { Ok(()) } else { file.set_len(len) }
+    if file.metadata()?.len() == len {
+        Ok(())
+    } else {
+        file.set_len(len)
+    }
 }
 
 #[cfg(test)]
@@ -225,11 +269,19 @@ mod tests {
         (0..ENTRIES).for_each(|n| checkpoint.push(&found(n)));
         for synced in [0, 1, CHUNK_ENTRIES as u32 + 1, ENTRIES - 1, ENTRIES] {
             // One byte less than the next record needs.
-            checkpoint.write((offset(synced) + RECORD).saturating_sub(1)).unwrap();
+            checkpoint
+                .write((offset(synced) + RECORD).saturating_sub(1))
+                .unwrap();
             let loaded = load(&path, Some(7));
-            assert_eq!((loaded.found.len(), loaded.covered), (synced as usize, u64::from(offset(synced))));
+            assert_eq!(
+                (loaded.found.len(), loaded.covered),
+                (synced as usize, u64::from(offset(synced)))
+            );
             let all = loaded.found.iter().zip(0..);
-            assert!(all.into_iter().all(|(is, n)| (is.offset, &is.hash) == (offset(n), &found(n).hash)));
+            assert!(
+                all.into_iter()
+                    .all(|(is, n)| (is.offset, &is.hash) == (offset(n), &found(n).hash))
+            );
             assert_eq!(loaded.end, fs::metadata(&path).unwrap().len());
         }
         assert_eq!(checkpoint.waiting(), 0);

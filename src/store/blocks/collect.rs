@@ -143,7 +143,12 @@ impl Blocks {
             core.index().clear_marks(shard, young);
         }
         lock(&core.markers.0).open = true;
-        Ok(Collection { marker: Marker::new(Arc::clone(&core), false), core, jobs, young })
+        Ok(Collection {
+            marker: Marker::new(Arc::clone(&core), false),
+            core,
+            jobs,
+            young,
+        })
     }
 
     /// A marker for a root that is added to existing blocks during a collection; `None` if none is running, or if it
@@ -162,7 +167,9 @@ impl Core {
     /// Waits until all concurrent markers have ended.
     fn wait_for_markers(&self) -> MutexGuard<'_, ConcurrentMarkers> {
         let (markers, ended) = &self.markers;
-        ended.wait_while(lock(markers), |markers| markers.count > 0).unwrap_or_else(PoisonError::into_inner)
+        ended
+            .wait_while(lock(markers), |markers| markers.count > 0)
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -222,16 +229,22 @@ impl Marker {
     /// Whether a stored block is marked.
     pub fn keeps(&self, cid: &Cid) -> bool {
         let index = self.core.index();
-        index.mark(&index.key(&cid.hash().to_bytes()), |old| old).is_some_and(|(_, marks)| marks::is_marked(marks))
+        index
+            .mark(&index.key(&cid.hash().to_bytes()), |old| old)
+            .is_some_and(|(_, marks)| marks::is_marked(marks))
     }
 
     /// Whether a stored block is known to be marked with all that it links to. A hold on its raw CID marks it alone.
     pub(crate) fn keeps_all_below(&self, cid: &Cid) -> bool {
         let index = self.core.index();
-        let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old) else { return false };
+        let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old)
+        else {
+            return false;
+        };
 
         let is_leaf = cid.codec() == Codec::Raw.code() || location.meta_len == BARE_V0;
-        marks::is_marked(marks) && (is_leaf || marks::was_walked(marks, link_codec(cid)) || self.walked.contains(cid))
+        marks::is_marked(marks)
+            && (is_leaf || marks::was_walked(marks, link_codec(cid)) || self.walked.contains(cid))
     }
 
     /// Marks a block; [`Marker::walk`] marks what it links to.
@@ -258,9 +271,16 @@ impl Marker {
     /// Records the completed walk for later concurrent markers.
     fn ended(&mut self) {
         if self.concurrent {
-            for cid in self.walked.drain().filter(|cid| link_codec(cid) == LinkCodec::DagPb) {
+            for cid in self
+                .walked
+                .drain()
+                .filter(|cid| link_codec(cid) == LinkCodec::DagPb)
+            {
                 let index = self.core.index();
-                index.mark(&index.key(&cid.hash().to_bytes()), marks::walked_concurrently);
+                index.mark(
+                    &index.key(&cid.hash().to_bytes()),
+                    marks::walked_concurrently,
+                );
             }
         }
     }
@@ -274,11 +294,16 @@ impl Marker {
             return;
         }
         let key = index.key(&cid.hash().to_bytes());
-        let was_walked = if self.concurrent { marks::was_walked_concurrently } else { marks::was_walked };
+        let was_walked = if self.concurrent {
+            marks::was_walked_concurrently
+        } else {
+            marks::was_walked
+        };
         match index.mark(&key, marks::marked) {
             found if raw => self.lacks_leaves |= found.is_none(),
             None => self.reports.push(MarkStep::Missing(*cid)),
-            Some((location, _)) if cid.version() == Version::V0 && location.meta_len == BARE_V0 => {}
+            Some((location, _)) if cid.version() == Version::V0 && location.meta_len == BARE_V0 => {
+            }
             Some((_, before)) if was_walked(before, link_codec(cid)) => {}
             Some(_) => self.pending.push(PendingBlock { key, cid: *cid }),
         }
@@ -308,7 +333,12 @@ impl Marker {
             return Ok(());
         }
         let Some(links) = record::meta_links(&found.meta) else {
-            core.drop_damaged(&key, location, &cid.hash().to_bytes(), "its links cannot be read");
+            core.drop_damaged(
+                &key,
+                location,
+                &cid.hash().to_bytes(),
+                "its links cannot be read",
+            );
             self.reports.push(MarkStep::Missing(cid));
             return Ok(());
         };
@@ -336,19 +366,32 @@ fn link_codec(cid: &Cid) -> LinkCodec {
 }
 
 /// A block's record without its data; `None` if it is missing or damaged.
-fn head(core: &Core, key: &BlockKey, cid: &Cid) -> Result<Option<(record::CheckedRecord, Location)>, StoreError> {
+fn head(
+    core: &Core,
+    key: &BlockKey,
+    cid: &Cid,
+) -> Result<Option<(record::CheckedRecord, Location)>, StoreError> {
     let io = StoreError::io("following the links of blocks");
     // Compaction may move the block meanwhile, but not this often.
     for _ in 0..8 {
         let (location, salt) = {
             let index = core.index();
-            let Some(location) = index.get(key) else { return Ok(None) };
-            let Some(info) = index.segments.get(&location.segment) else { return Ok(None) };
+            let Some(location) = index.get(key) else {
+                return Ok(None);
+            };
+            let Some(info) = index.segments.get(&location.segment) else {
+                return Ok(None);
+            };
             (location, info.salt)
         };
         let Some(file) = core.file(location.segment).map_err(&io)? else {
             if core.index().get(key) == Some(location) {
-                core.drop_damaged(key, location, &cid.hash().to_bytes(), "its segment file is missing");
+                core.drop_damaged(
+                    key,
+                    location,
+                    &cid.hash().to_bytes(),
+                    "its segment file is missing",
+                );
             }
             continue;
         };
@@ -413,8 +456,12 @@ impl Collection {
         let (mut all, last_read) = (Vec::new(), self.core.tiering.last_reads());
         for shard in 0..=u8::MAX {
             let index = self.core.index();
-            let local = index.shard(shard).filter(|(_, at, marks)| !at.is_stub() && self.young.protects(*marks));
-            all.extend(local.map(|(key, at, _)| (last_read(&key), at.segment, at.offset, at.size())));
+            let local = index
+                .shard(shard)
+                .filter(|(_, at, marks)| !at.is_stub() && self.young.protects(*marks));
+            all.extend(
+                local.map(|(key, at, _)| (last_read(&key), at.segment, at.offset, at.size())),
+            );
         }
         all.sort_unstable();
         let (mut locations, mut chosen) = (Vec::new(), 0);
@@ -426,11 +473,20 @@ impl Collection {
             locations.push((u64::from(segment) << 32) | u64::from(offset));
         }
         locations.sort_unstable();
-        Ok((self.read_at_locations(&locations)?.into_iter().map(|block| block.cid).collect(), chosen))
+        Ok((
+            self.read_at_locations(&locations)?
+                .into_iter()
+                .map(|block| block.cid)
+                .collect(),
+            chosen,
+        ))
     }
 
     /// The `wanted` ones of the unmarked blocks that may have links, young ones too.
-    pub(crate) fn unmarked_branches(&self, wanted: impl Fn(&Cid) -> bool) -> Result<Vec<Cid>, StoreError> {
+    pub(crate) fn unmarked_branches(
+        &self,
+        wanted: impl Fn(&Cid) -> bool,
+    ) -> Result<Vec<Cid>, StoreError> {
         let mut found = Vec::new();
 
         // Compaction may move blocks between the look at the index and the read, but not this often.
@@ -440,8 +496,14 @@ impl Collection {
                 let blocks = self.read_at_locations(&locations)?;
                 let is_complete = blocks.len() == locations.len();
 
-                let branches = blocks.into_iter().filter(|block| block.codec != Codec::Raw.code());
-                found.extend(branches.map(|block| Cid::new_v1(block.codec, *block.cid.hash())).filter(&wanted));
+                let branches = blocks
+                    .into_iter()
+                    .filter(|block| block.codec != Codec::Raw.code());
+                found.extend(
+                    branches
+                        .map(|block| Cid::new_v1(block.codec, *block.cid.hash()))
+                        .filter(&wanted),
+                );
                 if is_complete {
                     break;
                 }
@@ -453,10 +515,13 @@ impl Collection {
     /// The locations of a shard's unmarked blocks in file order, without the leaves of CIDv0.
     fn unmarked_in(&self, shard: u8) -> Vec<u64> {
         let index = self.core.index();
-        let unmarked = index.shard(shard).filter(|(_, at, marks)| !marks::is_marked(*marks) && at.meta_len != BARE_V0);
+        let unmarked = index
+            .shard(shard)
+            .filter(|(_, at, marks)| !marks::is_marked(*marks) && at.meta_len != BARE_V0);
 
-        let mut locations: Vec<_> =
-            unmarked.map(|(_, at, _)| (u64::from(at.segment) << 32) | u64::from(at.offset)).collect();
+        let mut locations: Vec<_> = unmarked
+            .map(|(_, at, _)| (u64::from(at.segment) << 32) | u64::from(at.offset))
+            .collect();
         locations.sort_unstable();
         locations
     }
@@ -473,7 +538,11 @@ impl Collection {
         let mut at = 0;
         while at < locations.len() {
             let segment = (locations[at] >> 32) as u32;
-            let end = at + locations[at..].iter().take_while(|location| (**location >> 32) as u32 == segment).count();
+            let end = at
+                + locations[at..]
+                    .iter()
+                    .take_while(|location| (**location >> 32) as u32 == segment)
+                    .count();
             self.read_unreachable(segment, &locations[at..end], &mut dead)?;
             at = end;
         }
@@ -494,7 +563,13 @@ impl Collection {
                         let hash = cid.hash().to_bytes();
                         let key = index.key(&hash);
                         let location = index.unreachable_at(&key, self.young)?;
-                        Some(UnreachableBlock { key, location, hash, cid: raw(cid), codec: cid.codec() })
+                        Some(UnreachableBlock {
+                            key,
+                            location,
+                            hash,
+                            cid: raw(cid),
+                            codec: cid.codec(),
+                        })
                     };
                     cids.iter().filter_map(dead).collect()
                 };
@@ -514,7 +589,9 @@ impl Collection {
         let gone = RemovedCids::default();
         let (reply, wait) = oneshot::channel();
         let job = Job::Collect(dead, self.young, Arc::clone(&gone), reply);
-        self.jobs.blocking_send(job).map_err(|_| StoreError::Closed)?;
+        self.jobs
+            .blocking_send(job)
+            .map_err(|_| StoreError::Closed)?;
         wait.blocking_recv().map_err(|_| StoreError::Closed)??;
         Ok(mem::take(&mut *lock(&gone)))
     }
@@ -528,24 +605,35 @@ impl Collection {
     ) -> Result<(), StoreError> {
         let io = StoreError::io("reading which blocks are to be removed");
         let info = self.core.index().segments.get(&segment).copied();
-        let (Some(info), Some(file)) = (info, self.core.file(segment).map_err(&io)?) else { return Ok(()) };
+        let (Some(info), Some(file)) = (info, self.core.file(segment).map_err(&io)?) else {
+            return Ok(());
+        };
         let mut window = Window::new(&file, READ_BYTES);
         for location in locations {
             let offset = *location as u32;
-            let Some(head) = RecordHead::decode(window.get(u64::from(offset), RECORD_BYTES).map_err(&io)?) else {
+            let Some(head) =
+                RecordHead::decode(window.get(u64::from(offset), RECORD_BYTES).map_err(&io)?)
+            else {
                 continue;
             };
             let (meta_len, data_len) = (head.meta_len, head.data_len);
-            let bytes = window.get(u64::from(offset), RECORD_BYTES + meta_len as usize).map_err(&io)?;
+            let bytes = window
+                .get(u64::from(offset), RECORD_BYTES + meta_len as usize)
+                .map_err(&io)?;
             let meta = bytes.get(RECORD_BYTES..).unwrap_or_default();
-            let cid =
-                record::meta_cid(meta).filter(|_| head.kind == RecordKind::Put && head.head_valid(bytes, info.salt));
+            let cid = record::meta_cid(meta)
+                .filter(|_| head.kind == RecordKind::Put && head.head_valid(bytes, info.salt));
             let Some(cid) = cid else { continue };
             let hash = cid.hash().to_bytes();
             let key = self.core.index().key(&hash);
             out.push(UnreachableBlock {
                 key,
-                location: Location { segment, offset, meta_len, data_len },
+                location: Location {
+                    segment,
+                    offset,
+                    meta_len,
+                    data_len,
+                },
                 hash,
                 cid: raw(&cid),
                 codec: cid.codec(),

@@ -74,7 +74,9 @@ impl Core {
     /// Whether a segment has enough garbage for background compaction.
     pub(super) fn worth_tidying(&self) -> bool {
         let active = self.active().segment;
-        self.index().compaction_candidate(active, TIDY_PERCENT).is_some()
+        self.index()
+            .compaction_candidate(active, TIDY_PERCENT)
+            .is_some()
     }
 }
 
@@ -86,7 +88,11 @@ pub(super) struct Compactor {
 }
 
 impl Compactor {
-    pub(super) fn new(core: Arc<Core>, jobs: mpsc::Sender<Job>, syncs: mpsc::Sender<Reply>) -> Self {
+    pub(super) fn new(
+        core: Arc<Core>,
+        jobs: mpsc::Sender<Job>,
+        syncs: mpsc::Sender<Reply>,
+    ) -> Self {
         Compactor { core, jobs, syncs }
     }
 
@@ -98,15 +104,24 @@ impl Compactor {
             match (outcome, request.reply) {
                 (Ok(()) | Err(Stop::Cancelled), Some(reply)) => drop(reply.send(Ok(done))),
                 (Err(Stop::Failed(e)), Some(reply)) => drop(reply.send(Err(e))),
-                (Err(Stop::Failed(e)), None) => tracing::warn!(error = %e, "segments could not be compacted"),
+                (Err(Stop::Failed(e)), None) => {
+                    tracing::warn!(error = %e, "segments could not be compacted")
+                }
                 (_, None) => {}
             }
         }
     }
 
     fn check_cancelled(&self, request: &CompactRequest) -> Result<(), Stop> {
-        let gone = request.reply.as_ref().is_some_and(oneshot::Sender::is_closed);
-        if gone || self.core.closing.load(Ordering::Acquire) { Err(Stop::Cancelled) } else { Ok(()) }
+        let gone = request
+            .reply
+            .as_ref()
+            .is_some_and(oneshot::Sender::is_closed);
+        if gone || self.core.closing.load(Ordering::Acquire) {
+            Err(Stop::Cancelled)
+        } else {
+            Ok(())
+        }
     }
 
     fn all(&self, request: &CompactRequest, done: &mut Compacted) -> Result<(), Stop> {
@@ -117,14 +132,30 @@ impl Compactor {
         loop {
             self.check_cancelled(request)?;
             let active = self.core.active().segment;
-            let Some(segment) = self.core.index().compaction_candidate(active, request.least) else { return Ok(()) };
-            let before = self.core.index().segments.get(&segment).copied().unwrap_or_default();
-            self.segment(segment, before, request, done).map_err(|stop| match stop {
-                Stop::Failed(StoreError::Full { source, .. }) => {
-                    Stop::Failed(StoreError::Cramped { live: before.live, source })
-                }
-                other => other,
-            })?;
+            let Some(segment) = self
+                .core
+                .index()
+                .compaction_candidate(active, request.least)
+            else {
+                return Ok(());
+            };
+            let before = self
+                .core
+                .index()
+                .segments
+                .get(&segment)
+                .copied()
+                .unwrap_or_default();
+            self.segment(segment, before, request, done)
+                .map_err(|stop| match stop {
+                    Stop::Failed(StoreError::Full { source, .. }) => {
+                        Stop::Failed(StoreError::Cramped {
+                            live: before.live,
+                            source,
+                        })
+                    }
+                    other => other,
+                })?;
         }
     }
 
@@ -140,13 +171,17 @@ impl Compactor {
 
     fn job(&self, job: impl FnOnce(Reply) -> Job) -> Result<(), StoreError> {
         let (reply, wait) = oneshot::channel();
-        self.jobs.blocking_send(job(reply)).map_err(|_| StoreError::Closed)?;
+        self.jobs
+            .blocking_send(job(reply))
+            .map_err(|_| StoreError::Closed)?;
         wait.blocking_recv().map_err(|_| StoreError::Closed)?
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         let (reply, wait) = oneshot::channel();
-        self.syncs.blocking_send(reply).map_err(|_| StoreError::Closed)?;
+        self.syncs
+            .blocking_send(reply)
+            .map_err(|_| StoreError::Closed)?;
         wait.blocking_recv().map_err(|_| StoreError::Closed)?
     }
 
@@ -168,18 +203,30 @@ impl Compactor {
         self.discard(segment)?;
         done.segments.push(segment);
         done.removed_bytes += info.len;
-        tracing::debug!(segment, bytes = info.len, moved_bytes, "a segment was compacted");
+        tracing::debug!(
+            segment,
+            bytes = info.len,
+            moved_bytes,
+            "a segment was compacted"
+        );
         Ok(())
     }
 
     /// Copies live records and needed tombstones; returns the bytes copied, and whether reads failed.
-    fn relocate(&self, segment: u32, info: SegmentInfo, request: &CompactRequest) -> Result<(u64, bool), Stop> {
+    fn relocate(
+        &self,
+        segment: u32,
+        info: SegmentInfo,
+        request: &CompactRequest,
+    ) -> Result<(u64, bool), Stop> {
         let tombstones_needed = info.tombstones > 0 && self.core.index().tombstones_needed(segment);
         if info.live == 0 && !tombstones_needed {
             return Ok((0, false));
         }
         let io = StoreError::io("compacting a block segment");
-        let Some(file) = self.core.file(segment).map_err(&io)? else { return Ok((0, false)) };
+        let Some(file) = self.core.file(segment).map_err(&io)? else {
+            return Ok((0, false));
+        };
         let mut window = Window::new(&file, READ_BYTES);
         let (mut batch, mut batch_bytes, mut moved_bytes, mut unsynced) = (Vec::new(), 0, 0, 0);
         let mut at = HEAD_BYTES as u64;
@@ -189,9 +236,16 @@ impl Compactor {
                 at = scan::resync(&mut window, at + 1, info.len, info.salt).map_err(&io)?;
                 continue;
             };
-            let location = Location { segment, offset: at as u32, meta_len: head.meta_len, data_len: head.data_len };
+            let location = Location {
+                segment,
+                offset: at as u32,
+                meta_len: head.meta_len,
+                data_len: head.data_len,
+            };
             at += head.total() as u64;
-            let Some(hash) = record::meta_hash(head.kind, &meta) else { continue };
+            let Some(hash) = record::meta_hash(head.kind, &meta) else {
+                continue;
+            };
             if head.kind == RecordKind::Delete {
                 if tombstones_needed {
                     batch.push(MovedRecord::Tombstone { hash });
@@ -203,16 +257,28 @@ impl Compactor {
                     continue;
                 }
                 let data_at = u64::from(location.offset) + (RECORD_BYTES + meta.len()) as u64;
-                let data = window.get(data_at, record::stored_len(location.data_len) as usize).map_err(&io)?;
+                let data = window
+                    .get(data_at, record::stored_len(location.data_len) as usize)
+                    .map_err(&io)?;
                 if !head.data_valid(data) {
                     // After a failed read the data may still be intact.
                     if !window.has_unreadable() {
-                        self.core.drop_damaged(&key, location, &hash, "the block's data does not match its checksum");
+                        self.core.drop_damaged(
+                            &key,
+                            location,
+                            &hash,
+                            "the block's data does not match its checksum",
+                        );
                     }
                     continue;
                 }
                 let data = Bytes::copy_from_slice(data);
-                batch.push(MovedRecord::Block { hash, from: location, meta, data });
+                batch.push(MovedRecord::Block {
+                    hash,
+                    from: location,
+                    meta,
+                    data,
+                });
                 batch_bytes += head.total();
             }
             if batch_bytes >= BATCH_BYTES {
@@ -235,10 +301,24 @@ impl Compactor {
     /// Removes a segment without live records.
     fn discard(&self, segment: u32) -> Result<(), StoreError> {
         // Blocks still located there are damaged.
-        let alive = self.core.index().segments.get(&segment).is_some_and(|info| info.live > 0);
-        let left = if alive { self.core.index().in_segment(segment) } else { Vec::new() };
+        let alive = self
+            .core
+            .index()
+            .segments
+            .get(&segment)
+            .is_some_and(|info| info.live > 0);
+        let left = if alive {
+            self.core.index().in_segment(segment)
+        } else {
+            Vec::new()
+        };
         for (key, location) in left {
-            self.core.drop_damaged(&key, location, b"", "its record could not be read when its segment was compacted");
+            self.core.drop_damaged(
+                &key,
+                location,
+                b"",
+                "its record could not be read when its segment was compacted",
+            );
         }
         let remove = || -> io::Result<Option<File>> {
             let path = segment_path(&self.core.dir, segment);
@@ -277,7 +357,11 @@ fn free(file: &File) {
 
 /// The valid fixed part and meta part of the record at `at`.
 fn head(window: &mut Window<'_>, at: u64, salt: u64) -> io::Result<Option<(RecordHead, Vec<u8>)>> {
-    let Some(head) = RecordHead::decode(window.get(at, RECORD_BYTES)?) else { return Ok(None) };
+    let Some(head) = RecordHead::decode(window.get(at, RECORD_BYTES)?) else {
+        return Ok(None);
+    };
     let bytes = window.get(at, RECORD_BYTES + head.meta_len as usize)?;
-    Ok(head.head_valid(bytes, salt).then(|| (head, bytes[RECORD_BYTES..].to_vec())))
+    Ok(head
+        .head_valid(bytes, salt)
+        .then(|| (head, bytes[RECORD_BYTES..].to_vec())))
 }

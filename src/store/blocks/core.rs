@@ -7,7 +7,8 @@ use std::{
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard,
+        RwLockWriteGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -178,7 +179,9 @@ impl Core {
 
     /// Generations of puts and claims. Lock the index first to mark a block with one.
     pub(super) fn generations(&self) -> MutexGuard<'_, Generations> {
-        self.generations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.generations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Finds a block and protects it from garbage collection, as a put does.
@@ -192,26 +195,43 @@ impl Core {
     pub(super) fn filter_missing(&self, blocks: Vec<NewBlock>) -> Vec<KeyedBlock> {
         let index = self.index();
         let now = self.generations().touch(blocks.len());
-        let keyed = blocks.into_iter().filter(|new| new.block.cid().hash().code() != 0).map(|new| {
-            let hash = new.block.cid().hash().to_bytes();
-            KeyedBlock { key: index.key(&hash), hash, new }
-        });
-        keyed.filter(|keyed| index.claim(&keyed.key, now).is_none()).collect()
+        let keyed = blocks
+            .into_iter()
+            .filter(|new| new.block.cid().hash().code() != 0)
+            .map(|new| {
+                let hash = new.block.cid().hash().to_bytes();
+                KeyedBlock {
+                    key: index.key(&hash),
+                    hash,
+                    new,
+                }
+            });
+        keyed
+            .filter(|keyed| index.claim(&keyed.key, now).is_none())
+            .collect()
     }
 
     /// Checks `more` bytes of new blocks against the limit and the watermark.
     pub(super) fn admit(&self, more: u64) -> Result<(), StoreError> {
-        let (limit, watermark) = (self.limit.load(Ordering::Relaxed), self.watermark.load(Ordering::Relaxed));
+        let (limit, watermark) = (
+            self.limit.load(Ordering::Relaxed),
+            self.watermark.load(Ordering::Relaxed),
+        );
         if limit.min(watermark) == u64::MAX {
             return Ok(());
         }
         let used = self.index().disk_bytes();
         if used.saturating_add(more) > watermark {
-            self.demand.store(used.saturating_add(more), Ordering::Relaxed);
+            self.demand
+                .store(used.saturating_add(more), Ordering::Relaxed);
             self.crossed.notify_one();
             self.tiering.pressure.notify_one();
         }
-        if used.saturating_add(more) > limit { Err(StoreError::Limit { used, more, limit }) } else { Ok(()) }
+        if used.saturating_add(more) > limit {
+            Err(StoreError::Limit { used, more, limit })
+        } else {
+            Ok(())
+        }
     }
 
     /// Stops writing until the next start; the first reason is kept.
@@ -223,7 +243,9 @@ impl Core {
     pub(super) fn healthy(&self) -> Result<(), StoreError> {
         match self.poison.get() {
             None => Ok(()),
-            Some(reason) => Err(StoreError::Poisoned { reason: reason.clone() }),
+            Some(reason) => Err(StoreError::Poisoned {
+                reason: reason.clone(),
+            }),
         }
     }
 
@@ -239,7 +261,10 @@ impl Core {
         if let Some(file) = files.get(&segment) {
             return Ok(Some(Arc::clone(file)));
         }
-        match OpenOptions::new().read(true).open(segment_path(&self.dir, segment)) {
+        match OpenOptions::new()
+            .read(true)
+            .open(segment_path(&self.dir, segment))
+        {
             Ok(file) => {
                 let file = Arc::new(file);
                 files.put(segment, Arc::clone(&file));
@@ -253,7 +278,11 @@ impl Core {
     /// Drops a removed segment from the index and the open files; true if a reader still has the file open.
     pub(super) fn forget(&self, segment: u32) -> bool {
         self.index_mut().segments.remove(&segment);
-        let file = self.files.lock().unwrap_or_else(PoisonError::into_inner).pop(&segment);
+        let file = self
+            .files
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop(&segment);
         file.is_some_and(|file| Arc::into_inner(file).is_none())
     }
 
@@ -266,12 +295,20 @@ impl Core {
             false => segment_path(&self.dir, d.segment).exists(),
         };
         let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
-        self.damage.iter().filter(left).filter(|d| !resolved.contains(&(d.segment, d.offset))).cloned().collect()
+        self.damage
+            .iter()
+            .filter(left)
+            .filter(|d| !resolved.contains(&(d.segment, d.offset)))
+            .cloned()
+            .collect()
     }
 
     /// Stops reporting the damage of earlier copies of these blocks.
     pub(super) fn stored_again(&self, cids: impl Iterator<Item = Cid>) {
-        let mut later_damage = self.later_damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut later_damage = self
+            .later_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if !later_damage.is_empty() {
             let stored: HashSet<Multihash> = cids.map(|cid| *cid.hash()).collect();
             later_damage.retain(|damage| damage.cid.is_none_or(|cid| !stored.contains(cid.hash())));
@@ -280,8 +317,14 @@ impl Core {
 
     /// Stops reporting the damage at a segment and offset.
     pub(super) fn resolve_damage(&self, at: (u32, u64)) {
-        self.later_damage.lock().unwrap_or_else(PoisonError::into_inner).retain(|d| (d.segment, d.offset) != at);
-        self.resolved.lock().unwrap_or_else(PoisonError::into_inner).insert(at);
+        self.later_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|d| (d.segment, d.offset) != at);
+        self.resolved
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(at);
     }
 
     /// Reads from the page cache without waiting for the disk; true if all of `buffer` was filled.
@@ -323,14 +366,21 @@ impl Core {
         let io = StoreError::io("reading a block");
         // Compaction may move the block meanwhile, but not this often.
         for _ in 0..8 {
-            let Some((key, location, salt)) = self.locate(hash) else { return Ok(None) };
+            let Some((key, location, salt)) = self.locate(hash) else {
+                return Ok(None);
+            };
             let is_use = is_use && !location.is_stub();
             if is_use {
                 self.tiering.touch(&key);
             }
             // The index comes first, so that the cache never returns removed blocks.
             let cached = is_use && location.data_len <= CACHED_BYTES;
-            if cached && let Some(found) = self.cache.get(&key).filter(|found| found.cid.hash().to_bytes() == hash) {
+            if cached
+                && let Some(found) = self
+                    .cache
+                    .get(&key)
+                    .filter(|found| found.cid.hash().to_bytes() == hash)
+            {
                 return Ok(Some((found, location)));
             }
             let Some(file) = self.file(location.segment).map_err(&io)? else {
@@ -339,9 +389,16 @@ impl Core {
                 }
                 continue;
             };
-            let len = if with_data { location.total() as usize } else { RECORD_BYTES + location.meta_len as usize };
+            let len = if with_data {
+                location.total() as usize
+            } else {
+                RECORD_BYTES + location.meta_len as usize
+            };
             let mut record = vec![0; len];
-            if !self.read_cached(&file, &mut record, u64::from(location.offset)).map_err(&io)? {
+            if !self
+                .read_cached(&file, &mut record, u64::from(location.offset))
+                .map_err(&io)?
+            {
                 let task = crate::base::spawn_blocking(move || {
                     let n = read_at(&file, &mut record, u64::from(location.offset))?;
                     record.truncate(n);
@@ -352,7 +409,9 @@ impl Core {
             match self.checked(record.into(), location, salt, hash, with_data) {
                 Ok(checked) => {
                     let checked = Arc::new(checked);
-                    self.tiering.disk_hits.fetch_add(is_use.into(), Ordering::Relaxed);
+                    self.tiering
+                        .disk_hits
+                        .fetch_add(is_use.into(), Ordering::Relaxed);
                     if cached {
                         self.cache.put(key, Arc::clone(&checked), len);
                     }
@@ -366,13 +425,17 @@ impl Core {
 
     /// A block's data if it is in the page cache. The block cache is neither read nor changed.
     pub(super) fn at_hand(&self, hash: &[u8]) -> Option<Bytes> {
-        let (_, location, salt) = self.locate(hash).filter(|(_, location, _)| !location.is_stub())?;
+        let (_, location, salt) = self
+            .locate(hash)
+            .filter(|(_, location, _)| !location.is_stub())?;
         let file = self.file(location.segment).ok()??;
         let mut record = vec![0; location.total() as usize];
         let whole = self.read_cached(&file, &mut record, u64::from(location.offset));
         whole.is_ok_and(|whole| whole).then_some(())?;
         // Damage is left for `read` to report.
-        self.checked(record.into(), location, salt, hash, true).ok().map(|found| found.data)
+        self.checked(record.into(), location, salt, hash, true)
+            .ok()
+            .map(|found| found.data)
     }
 
     /// A block's location and the salt of its segment.
@@ -393,20 +456,33 @@ impl Core {
         with_data: bool,
     ) -> Result<CheckedRecord, &'static str> {
         let checked = record::check(&record, salt, with_data)?;
-        let fine = checked.cid.hash().to_bytes() == hash && checked.meta.len() == location.meta_len as usize;
-        if fine { Ok(checked) } else { Err("another block is stored there") }
+        let fine = checked.cid.hash().to_bytes() == hash
+            && checked.meta.len() == location.meta_len as usize;
+        if fine {
+            Ok(checked)
+        } else {
+            Err("another block is stored there")
+        }
     }
 
     /// Retains a segment that the disk cannot read completely; false if it was abandoned and has no live blocks.
     pub(super) fn retain_unreadable(&self, segment: u32) -> bool {
         let mut index = self.index_mut();
-        let given_up = |info: &&mut SegmentInfo| info.unreadable == Unreadable::Abandoned && info.live == 0;
-        let Some(info) = index.segments.get_mut(&segment).filter(|info| !given_up(info)) else {
+        let given_up =
+            |info: &&mut SegmentInfo| info.unreadable == Unreadable::Abandoned && info.live == 0;
+        let Some(info) = index
+            .segments
+            .get_mut(&segment)
+            .filter(|info| !given_up(info))
+        else {
             return false;
         };
         if info.unreadable != Unreadable::Retained {
             info.unreadable = Unreadable::Retained;
-            tracing::warn!(segment, "the disk cannot read all of this segment, which stays as it is");
+            tracing::warn!(
+                segment,
+                "the disk cannot read all of this segment, which stays as it is"
+            );
         }
         true
     }
@@ -414,30 +490,59 @@ impl Core {
     /// Allows the removal of segments that the disk cannot read completely.
     pub(super) fn abandon_unreadable(&self) {
         let mut index = self.index_mut();
-        let retained = index.segments.values_mut().filter(|info| info.unreadable == Unreadable::Retained);
+        let retained = index
+            .segments
+            .values_mut()
+            .filter(|info| info.unreadable == Unreadable::Retained);
         retained.for_each(|info| info.unreadable = Unreadable::Abandoned);
-        self.later_damage.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.later_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clear();
     }
 
     /// Records a block that is damaged or cannot be read at present.
     pub(super) fn remember_damage(&self, location: Location, hash: &[u8], reason: &str) {
-        let cid = Multihash::from_bytes(hash).ok().map(|hash| Cid::new_v1(Codec::Raw.code(), hash));
-        let mut later_damage = self.later_damage.lock().unwrap_or_else(PoisonError::into_inner);
+        let cid = Multihash::from_bytes(hash)
+            .ok()
+            .map(|hash| Cid::new_v1(Codec::Raw.code(), hash));
+        let mut later_damage = self
+            .later_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let at = (location.segment, u64::from(location.offset));
         if later_damage.len() < MAX_LATER_DAMAGE
-            && !later_damage.iter().any(|damage| (damage.segment, damage.offset) == at)
+            && !later_damage
+                .iter()
+                .any(|damage| (damage.segment, damage.offset) == at)
         {
-            later_damage.push(Damage::new(location.segment, location.offset.into(), cid, reason));
+            later_damage.push(Damage::new(
+                location.segment,
+                location.offset.into(),
+                cid,
+                reason,
+            ));
         }
     }
 
     /// Drops an unreadable block from the index, so that it can be fetched and stored again. `hash` is its multihash,
     /// or empty if unknown.
-    pub(super) fn drop_damaged(&self, key: &BlockKey, location: Location, hash: &[u8], reason: &str) {
+    pub(super) fn drop_damaged(
+        &self,
+        key: &BlockKey,
+        location: Location,
+        hash: &[u8],
+        reason: &str,
+    ) {
         if self.index_mut().remove_at(key, location) {
             self.remember_damage(location, hash, reason);
             self.dropped.notify_one();
-            tracing::warn!(segment = location.segment, offset = location.offset, reason, "a stored block is damaged");
+            tracing::warn!(
+                segment = location.segment,
+                offset = location.offset,
+                reason,
+                "a stored block is damaged"
+            );
         }
     }
 }

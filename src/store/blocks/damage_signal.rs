@@ -30,7 +30,9 @@ impl Blocks {
 
     /// Whether damage on the disk or a problem of the archive is known, also from before this start.
     pub(crate) async fn may_lack_blocks(&self) -> bool {
-        let has_problem = self.archive().is_some_and(|archive| archive.problem().is_some());
+        let has_problem = self
+            .archive()
+            .is_some_and(|archive| archive.problem().is_some());
         has_problem || !self.lost().await.is_ok_and(|lost| lost.is_empty())
     }
 }

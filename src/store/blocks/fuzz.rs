@@ -28,10 +28,15 @@ pub fn segment(data: &[u8]) {
     for _ in 0..input.byte() % 16 {
         let start = bytes.len();
         let kind = input.byte();
-        let block = Block::new(Codec::Raw, Hash::Sha2_256, input.counted().to_vec()).expect("it is small");
+        let block =
+            Block::new(Codec::Raw, Hash::Sha2_256, input.counted().to_vec()).expect("it is small");
         let hash = block.cid().hash().to_bytes();
         let (kind, meta_len, data_len) = if kind & 3 == 3 {
-            (RecordKind::Delete, record::push_delete(&mut bytes, salt, &hash), 0)
+            (
+                RecordKind::Delete,
+                record::push_delete(&mut bytes, salt, &hash),
+                0,
+            )
         } else {
             let links = vec![*block.cid(); usize::from(kind >> 4)];
             let meta = record::push_put(&mut bytes, salt, block.cid(), &links, block.data());
@@ -39,7 +44,16 @@ pub fn segment(data: &[u8]) {
             (RecordKind::Put, meta, block.data().len() as u32)
         };
         let meta_len = meta_len.expect("it is small");
-        written.push((start..bytes.len(), FoundRecord { kind, offset: start as u32, meta_len, data_len, hash }));
+        written.push((
+            start..bytes.len(),
+            FoundRecord {
+                kind,
+                offset: start as u32,
+                meta_len,
+                data_len,
+                hash,
+            },
+        ));
     }
     // Few enough that no checksum matches by chance.
     let before = bytes.clone();
@@ -51,24 +65,40 @@ pub fn segment(data: &[u8]) {
     }
     let cut = usize::from(input.byte()).min(bytes.len() - HEAD_BYTES);
     bytes.truncate(bytes.len() - cut);
-    let walk = scan::scan_segment(&memory(&bytes), 1, salt, HEAD_BYTES as u64).expect("memory can be read");
+    let walk = scan::scan_segment(&memory(&bytes), 1, salt, HEAD_BYTES as u64)
+        .expect("memory can be read");
     let whole = |range: &Range<usize>| bytes.get(range.clone()) == Some(&before[range.clone()]);
-    let expected: Vec<FoundRecord> =
-        written.iter().filter(|(range, _)| whole(range)).map(|(_, found)| found.clone()).collect();
+    let expected: Vec<FoundRecord> = written
+        .iter()
+        .filter(|(range, _)| whole(range))
+        .map(|(_, found)| found.clone())
+        .collect();
     assert_eq!(walk.found, expected);
     let end = expected.last().map_or(HEAD_BYTES, |last| {
-        last.offset as usize + RECORD_BYTES + last.meta_len as usize + record::stored_len(last.data_len) as usize
+        last.offset as usize
+            + RECORD_BYTES
+            + last.meta_len as usize
+            + record::stored_len(last.data_len) as usize
     });
     assert_eq!(walk.end, end as u64);
-    let harmed = written.iter().any(|(range, _)| range.end <= end && !whole(range));
-    assert_eq!(harmed, !walk.damage.is_empty(), "what lies before a good record and is not good is told");
+    let harmed = written
+        .iter()
+        .any(|(range, _)| range.end <= end && !whole(range));
+    assert_eq!(
+        harmed,
+        !walk.damage.is_empty(),
+        "what lies before a good record and is not good is told"
+    );
 }
 
 /// Arbitrary bytes.
 fn raw(data: &[u8]) {
     let _ = record::decode_head(data);
     let _ = (record::meta_cid(data), record::meta_links(data));
-    let _ = (record::meta_hash(RecordKind::Put, data), record::meta_hash(RecordKind::Delete, data));
+    let _ = (
+        record::meta_hash(RecordKind::Put, data),
+        record::meta_hash(RecordKind::Delete, data),
+    );
     if let Some(head) = RecordHead::decode(data) {
         assert!(head.total() <= record::MAX_RECORD_BYTES);
         let _ = record::check(&Bytes::copy_from_slice(data), SALT, true);
@@ -76,7 +106,8 @@ fn raw(data: &[u8]) {
 }
 
 fn memory(bytes: &[u8]) -> File {
-    let fd = rustix::fs::memfd_create("segment", rustix::fs::MemfdFlags::CLOEXEC).expect("memory is there");
+    let fd = rustix::fs::memfd_create("segment", rustix::fs::MemfdFlags::CLOEXEC)
+        .expect("memory is there");
     let mut file = File::from(fd);
     file.write_all(bytes).expect("memory takes bytes");
     file
@@ -90,7 +121,11 @@ pub fn checkpoint(data: &[u8]) {
     let mut at = HEAD_BYTES as u32;
     for _ in 0..input.byte() % 8 {
         let to = at.wrapping_add(u32::from(input.short()));
-        let from = if input.byte() == 0 { input.short().into() } else { at };
+        let from = if input.byte() == 0 {
+            input.short().into()
+        } else {
+            at
+        };
         bytes.extend(checkpoint::chunk_of(from, to, input.counted(), SALT));
         at = to;
     }
@@ -100,8 +135,20 @@ pub fn checkpoint(data: &[u8]) {
         assert!(loaded.covered >= HEAD_BYTES as u64);
         assert!(loaded.end <= bytes.len() as u64);
         assert!(loaded.salt.is_none() || loaded.end >= HEAD_BYTES as u64);
-        assert!(loaded.found.iter().all(|found| found.hash.len() <= usize::from(u8::MAX)));
-        let most = |found: &FoundRecord| (found.meta_len as usize).max(record::block_len(found.data_len) as usize);
-        assert!(loaded.found.iter().all(|found| most(found) <= MAX_META_BYTES));
+        assert!(
+            loaded
+                .found
+                .iter()
+                .all(|found| found.hash.len() <= usize::from(u8::MAX))
+        );
+        let most = |found: &FoundRecord| {
+            (found.meta_len as usize).max(record::block_len(found.data_len) as usize)
+        };
+        assert!(
+            loaded
+                .found
+                .iter()
+                .all(|found| most(found) <= MAX_META_BYTES)
+        );
     }
 }

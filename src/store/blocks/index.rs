@@ -46,12 +46,18 @@ pub(super) enum Unreadable {
 impl SegmentInfo {
     /// Bytes of records of removed blocks.
     pub(super) fn dead_bytes(&self) -> u64 {
-        self.len.saturating_sub(HEAD_BYTES as u64 + self.live + self.tombstones)
+        self.len
+            .saturating_sub(HEAD_BYTES as u64 + self.live + self.tombstones)
     }
 
     /// Bytes that compaction would free, with the tombstones unless they are still needed.
     pub(super) fn garbage(&self, tombstones_needed: bool) -> u64 {
-        self.dead_bytes() + if tombstones_needed { 0 } else { self.tombstones }
+        self.dead_bytes()
+            + if tombstones_needed {
+                0
+            } else {
+                self.tombstones
+            }
     }
 }
 
@@ -71,7 +77,9 @@ pub(super) struct Index {
 
 impl Default for Index {
     fn default() -> Self {
-        let shards = std::iter::repeat_with(LocationTable::default).take(SHARDS).collect();
+        let shards = std::iter::repeat_with(LocationTable::default)
+            .take(SHARDS)
+            .collect();
         Index {
             keys: Default::default(),
             shards,
@@ -86,7 +94,10 @@ impl Default for Index {
 impl Index {
     /// The key of a multihash. Its hash function is seeded at every start.
     pub(super) fn key(&self, hash: &[u8]) -> BlockKey {
-        let [first, second] = self.keys.each_ref().map(|keys| u128::from(keys.hash_one(hash)));
+        let [first, second] = self
+            .keys
+            .each_ref()
+            .map(|keys| u128::from(keys.hash_one(hash)));
         let [shard, fingerprint @ .., _, _, _, _] = (first | (second << 64)).to_le_bytes();
         BlockKey { shard, fingerprint }
     }
@@ -105,7 +116,11 @@ impl Index {
 
     /// Inserts a new or moved block in the generation `now`.
     pub(super) fn put(&mut self, key: BlockKey, location: Location, now: GenerationId) {
-        let marks = if self.broken.is_empty() { 0 } else { self.repaired(&key) };
+        let marks = if self.broken.is_empty() {
+            0
+        } else {
+            self.repaired(&key)
+        };
         self.insert(key, location, marks::touched(marks, now));
     }
 
@@ -123,7 +138,8 @@ impl Index {
 
     /// As [`Index::get`], without broken stubs.
     pub(super) fn intact(&self, key: &BlockKey) -> Option<Location> {
-        self.get(key).filter(|location| !location.is_stub() || !self.broken.contains(key))
+        self.get(key)
+            .filter(|location| !location.is_stub() || !self.broken.contains(key))
     }
 
     /// As [`Index::intact`], and moves the block to the generation `now`.
@@ -135,7 +151,14 @@ impl Index {
     /// The blocks of a shard, with their marks.
     pub(super) fn shard(&self, shard: u8) -> impl Iterator<Item = (BlockKey, Location, u8)> {
         let entry = move |slot: &Slot| {
-            (BlockKey { shard, fingerprint: slot.fingerprint }, slot.location(), slot.marks.load(Relaxed))
+            (
+                BlockKey {
+                    shard,
+                    fingerprint: slot.fingerprint,
+                },
+                slot.location(),
+                slot.marks.load(Relaxed),
+            )
         };
         self.shards[usize::from(shard)].iter().map(entry)
     }
@@ -153,7 +176,10 @@ impl Index {
         if let Some(info) = self.segments.get_mut(&location.segment) {
             info.live += location.total();
         }
-        if let Some(old) = self.shard_mut(&key).insert(Slot::new(key.fingerprint, location, marks)) {
+        if let Some(old) = self
+            .shard_mut(&key)
+            .insert(Slot::new(key.fingerprint, location, marks))
+        {
             self.subtract(old.location());
         }
     }
@@ -177,12 +203,23 @@ impl Index {
     }
 
     /// Location of `key`, if it is stored and unreachable.
-    pub(super) fn unreachable_at(&self, key: &BlockKey, young: YoungGenerations) -> Option<Location> {
-        self.slot(key).filter(|slot| !young.protects(slot.marks.load(Relaxed))).map(Slot::location)
+    pub(super) fn unreachable_at(
+        &self,
+        key: &BlockKey,
+        young: YoungGenerations,
+    ) -> Option<Location> {
+        self.slot(key)
+            .filter(|slot| !young.protects(slot.marks.load(Relaxed)))
+            .map(Slot::location)
     }
 
     /// Removes `key` if it is still at `location` and unreachable.
-    pub(super) fn remove_unreachable(&mut self, key: &BlockKey, location: Location, young: YoungGenerations) -> bool {
+    pub(super) fn remove_unreachable(
+        &mut self,
+        key: &BlockKey,
+        location: Location,
+        young: YoungGenerations,
+    ) -> bool {
         let dead = self.unreachable_at(key, young) == Some(location);
         if dead {
             self.remove(key);
@@ -205,14 +242,31 @@ impl Index {
     }
 
     /// Segments and offsets of a shard's unreachable blocks.
-    pub(super) fn unreachable(&self, shard: usize, young: YoungGenerations) -> impl Iterator<Item = (u32, u32)> {
-        let dead = self.shards[shard].iter().filter(move |slot| !young.protects(slot.marks.load(Relaxed)));
-        dead.map(Slot::location).map(|location| (location.segment, location.offset))
+    pub(super) fn unreachable(
+        &self,
+        shard: usize,
+        young: YoungGenerations,
+    ) -> impl Iterator<Item = (u32, u32)> {
+        let dead = self.shards[shard]
+            .iter()
+            .filter(move |slot| !young.protects(slot.marks.load(Relaxed)));
+        dead.map(Slot::location)
+            .map(|location| (location.segment, location.offset))
     }
 
     fn all(&self) -> impl Iterator<Item = (BlockKey, Location)> {
-        let slots = (0..=u8::MAX).zip(&self.shards).flat_map(|(shard, slots)| slots.iter().map(move |s| (shard, s)));
-        slots.map(|(shard, slot)| (BlockKey { shard, fingerprint: slot.fingerprint }, slot.location()))
+        let slots = (0..=u8::MAX)
+            .zip(&self.shards)
+            .flat_map(|(shard, slots)| slots.iter().map(move |s| (shard, s)));
+        slots.map(|(shard, slot)| {
+            (
+                BlockKey {
+                    shard,
+                    fingerprint: slot.fingerprint,
+                },
+                slot.location(),
+            )
+        })
     }
 
     fn subtract(&mut self, old: Location) {
@@ -235,7 +289,10 @@ impl Index {
 
     /// Moves a block to `to` if it is still at `from`.
     pub(super) fn relocate(&mut self, key: BlockKey, from: Location, to: Location) {
-        let marks = self.slot(&key).filter(|slot| slot.location() == from).map(|slot| slot.marks.load(Relaxed));
+        let marks = self
+            .slot(&key)
+            .filter(|slot| slot.location() == from)
+            .map(|slot| slot.marks.load(Relaxed));
         if let Some(marks) = marks {
             self.insert(key, to, marks);
         }
@@ -243,14 +300,21 @@ impl Index {
 
     /// Whether tombstones in `segment` are needed: an older segment may still hold the removed blocks.
     pub(super) fn tombstones_needed(&self, segment: u32) -> bool {
-        self.segments.range(..segment).any(|(_, info)| info.dead_bytes() > 0)
+        self.segments
+            .range(..segment)
+            .any(|(_, info)| info.dead_bytes() > 0)
     }
 
     /// Bytes of garbage in `segment`, and whether they are at least `least` percent of it.
     pub(super) fn garbage(&self, segment: u32, least: u8) -> (u64, bool) {
-        let Some(info) = self.segments.get(&segment) else { return (0, false) };
+        let Some(info) = self.segments.get(&segment) else {
+            return (0, false);
+        };
         let garbage = info.garbage(self.tombstones_needed(segment));
-        (garbage, garbage > 0 && garbage * 100 >= info.len * u64::from(least))
+        (
+            garbage,
+            garbage > 0 && garbage * 100 >= info.len * u64::from(least),
+        )
     }
 
     /// The best segment before `active` to compact: the one with the largest share of garbage, if that is at least
@@ -289,7 +353,9 @@ impl Index {
 
     /// Offset of the first block after `offset` in `segment`.
     pub(super) fn next_offset(&self, segment: u32, offset: u32) -> Option<u32> {
-        let later = self.all().filter(|(_, p)| p.segment == segment && p.offset > offset);
+        let later = self
+            .all()
+            .filter(|(_, p)| p.segment == segment && p.offset > offset);
         later.map(|(_, p)| p.offset).min()
     }
 
@@ -315,35 +381,81 @@ mod tests {
     #[test]
     fn sizes_follow_puts_and_removals() {
         let mut index = Index::default();
-        index.segments.insert(1, SegmentInfo { len: 1000, ..SegmentInfo::default() });
+        index.segments.insert(
+            1,
+            SegmentInfo {
+                len: 1000,
+                ..SegmentInfo::default()
+            },
+        );
         let key = index.key(b"hash");
         assert_ne!(key, index.key(b"hasi"));
-        let location = Location { segment: 1, offset: 24, meta_len: 40, data_len: 100 };
+        let location = Location {
+            segment: 1,
+            offset: 24,
+            meta_len: 40,
+            data_len: 100,
+        };
         let mut generations = Generations::default();
         index.put(key, location, generations.current());
-        index.put(key, Location { offset: 500, ..location }, generations.current());
-        assert_eq!(index.stat(), BlockStat { blocks: 1, bytes: 100, disk_bytes: 1000, live_bytes: 164 });
+        index.put(
+            key,
+            Location {
+                offset: 500,
+                ..location
+            },
+            generations.current(),
+        );
+        assert_eq!(
+            index.stat(),
+            BlockStat {
+                blocks: 1,
+                bytes: 100,
+                disk_bytes: 1000,
+                live_bytes: 164
+            }
+        );
         assert_eq!(index.segments[&1].live, 164);
         assert!(!index.remove_at(&key, location));
         index.remove(&key);
         index.remove(&key);
-        assert_eq!(index.stat(), BlockStat { disk_bytes: 1000, ..BlockStat::default() });
+        assert_eq!(
+            index.stat(),
+            BlockStat {
+                disk_bytes: 1000,
+                ..BlockStat::default()
+            }
+        );
         assert_eq!(index.segments[&1].live, 0);
 
         // A moved block keeps its marks, which protect it.
-        let (shard, to) = (usize::from(key.shard), Location { offset: 900, ..location });
+        let (shard, to) = (
+            usize::from(key.shard),
+            Location {
+                offset: 900,
+                ..location
+            },
+        );
         index.put(key, location, generations.current());
         let young = generations.advance();
         index.clear_marks(shard, young);
-        assert_eq!(index.unreachable(shard, young).collect::<Vec<_>>(), [(1, 24)]);
+        assert_eq!(
+            index.unreachable(shard, young).collect::<Vec<_>>(),
+            [(1, 24)]
+        );
         assert!(!index.remove_unreachable(&key, to, young));
         index.mark(&key, marks::marked).unwrap();
         index.relocate(key, location, to);
-        assert_eq!((index.get(&key), index.unreachable(shard, young).count()), (Some(to), 0));
+        assert_eq!(
+            (index.get(&key), index.unreachable(shard, young).count()),
+            (Some(to), 0)
+        );
         assert!(!index.remove_unreachable(&key, to, young));
         let young = generations.advance();
         index.clear_marks(shard, young);
-        index.mark(&key, |old| marks::touched(old, generations.current())).unwrap();
+        index
+            .mark(&key, |old| marks::touched(old, generations.current()))
+            .unwrap();
         assert!(!index.remove_unreachable(&key, to, young));
         let young = generations.advance();
         index.clear_marks(shard, young);
@@ -352,7 +464,12 @@ mod tests {
 
     #[test]
     fn tombstones_are_kept_while_older_garbage_exists() {
-        let info = |len, live, tombstones| SegmentInfo { len, live, tombstones, ..SegmentInfo::default() };
+        let info = |len, live, tombstones| SegmentInfo {
+            len,
+            live,
+            tombstones,
+            ..SegmentInfo::default()
+        };
         let mut index = Index::default();
         let head = HEAD_BYTES as u64;
         // All live; half dead; only tombstones; tombstones and dead records; the active segment.

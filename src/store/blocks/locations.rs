@@ -34,7 +34,9 @@ pub(super) struct Location {
 impl Location {
     /// Size of the record, in bytes.
     pub(super) fn total(&self) -> u64 {
-        RECORD_BYTES as u64 + u64::from(self.meta_len) + u64::from(record::stored_len(self.data_len))
+        RECORD_BYTES as u64
+            + u64::from(self.meta_len)
+            + u64::from(record::stored_len(self.data_len))
     }
 
     /// Whether the block's data is in the archive.
@@ -115,7 +117,10 @@ impl Slot {
             if after == before {
                 return before;
             }
-            match self.marks.compare_exchange_weak(before, after, Relaxed, Relaxed) {
+            match self
+                .marks
+                .compare_exchange_weak(before, after, Relaxed, Relaxed)
+            {
                 Ok(_) => return before,
                 Err(now) => before = now,
             }
@@ -139,7 +144,12 @@ pub(super) struct LocationTable {
 
 impl Default for LocationTable {
     fn default() -> Self {
-        LocationTable { buckets: vec![Vec::new()], bits: 0, split: 0, len: 0 }
+        LocationTable {
+            buckets: vec![Vec::new()],
+            bits: 0,
+            split: 0,
+            len: 0,
+        }
     }
 }
 
@@ -149,14 +159,19 @@ impl LocationTable {
     }
 
     pub(super) fn get(&self, fingerprint: &Fingerprint) -> Option<&Slot> {
-        self.buckets[self.bucket(fingerprint)].iter().find(|slot| slot.fingerprint == *fingerprint)
+        self.buckets[self.bucket(fingerprint)]
+            .iter()
+            .find(|slot| slot.fingerprint == *fingerprint)
     }
 
     /// Inserts or replaces an entry; returns the replaced one.
     pub(super) fn insert(&mut self, slot: Slot) -> Option<Slot> {
         let number = self.bucket(&slot.fingerprint);
         let bucket = &mut self.buckets[number];
-        if let Some(old) = bucket.iter_mut().find(|old| old.fingerprint == slot.fingerprint) {
+        if let Some(old) = bucket
+            .iter_mut()
+            .find(|old| old.fingerprint == slot.fingerprint)
+        {
             return Some(std::mem::replace(old, slot));
         }
         bucket.reserve_exact(1);
@@ -171,7 +186,9 @@ impl LocationTable {
     pub(super) fn remove(&mut self, fingerprint: &Fingerprint) -> Option<Slot> {
         let number = self.bucket(fingerprint);
         let bucket = &mut self.buckets[number];
-        let at = bucket.iter().position(|slot| slot.fingerprint == *fingerprint)?;
+        let at = bucket
+            .iter()
+            .position(|slot| slot.fingerprint == *fingerprint)?;
         let slot = bucket.swap_remove(at);
         bucket.shrink_to_fit();
         self.len -= 1;
@@ -186,15 +203,20 @@ impl LocationTable {
     fn bucket(&self, fingerprint: &Fingerprint) -> usize {
         let hash = hash(fingerprint);
         let whole = hash & ((1 << self.bits) - 1);
-        if whole < self.split { hash & ((2 << self.bits) - 1) } else { whole }
+        if whole < self.split {
+            hash & ((2 << self.bits) - 1)
+        } else {
+            whole
+        }
     }
 
     /// Adds a bucket and moves entries from the next bucket to split into it, by the next bit of their hash.
     fn grow(&mut self) {
         let bit = 1 << self.bits;
         let old = std::mem::take(&mut self.buckets[self.split]);
-        let (there, here): (Vec<Slot>, Vec<Slot>) =
-            old.into_iter().partition(|slot| hash(&slot.fingerprint) & bit != 0);
+        let (there, here): (Vec<Slot>, Vec<Slot>) = old
+            .into_iter()
+            .partition(|slot| hash(&slot.fingerprint) & bit != 0);
         self.buckets[self.split] = fitted(here);
         self.buckets.push(fitted(there));
         self.split += 1;
@@ -226,8 +248,16 @@ mod tests {
     use crate::base::MAX_BLOCK_BYTES;
 
     fn location(n: u32) -> Location {
-        let (meta, data) = (n % (MAX_META_BYTES as u32 + 1), n % (MAX_BLOCK_BYTES as u32 + 1));
-        Location { segment: n % (MAX_SEGMENT + 1), offset: !n, meta_len: meta, data_len: data }
+        let (meta, data) = (
+            n % (MAX_META_BYTES as u32 + 1),
+            n % (MAX_BLOCK_BYTES as u32 + 1),
+        );
+        Location {
+            segment: n % (MAX_SEGMENT + 1),
+            offset: !n,
+            meta_len: meta,
+            data_len: data,
+        }
     }
 
     /// Many fingerprints share their lower bits, so that buckets hold several.
@@ -241,10 +271,18 @@ mod tests {
     #[test]
     fn the_largest_values_round_trip() {
         let (segment, offset) = (MAX_SEGMENT, u32::MAX);
-        let location = Location { segment, offset, meta_len: MAX_META_BYTES as u32, data_len: MAX_BLOCK_BYTES as u32 };
+        let location = Location {
+            segment,
+            offset,
+            meta_len: MAX_META_BYTES as u32,
+            data_len: MAX_BLOCK_BYTES as u32,
+        };
         let slot = Slot::new(fingerprint(1), location, 0);
         slot.mark(|_| u8::MAX);
-        assert_eq!((slot.location(), slot.marks.into_inner()), (location, u8::MAX));
+        assert_eq!(
+            (slot.location(), slot.marks.into_inner()),
+            (location, u8::MAX)
+        );
     }
 
     proptest! {
@@ -275,13 +313,19 @@ mod tests {
         /// Includes the allocator's overhead: an 8-byte header, rounded up to 16 bytes.
         fn bytes(locations: &LocationTable) -> usize {
             let piece = |bytes: usize| (bytes + 8).next_multiple_of(16);
-            let slots: usize = locations.buckets.iter().map(|slots| piece(slots.capacity() * size_of::<Slot>())).sum();
+            let slots: usize = locations
+                .buckets
+                .iter()
+                .map(|slots| piece(slots.capacity() * size_of::<Slot>()))
+                .sum();
             slots + piece(locations.buckets.capacity() * size_of::<Vec<Slot>>())
         }
         let mut locations = LocationTable::default();
         let mut state = 1u64;
         for n in 0..200_000u32 {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            state = state
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             let mut fingerprint = [7; 11];
             fingerprint[..4].copy_from_slice(&(state >> 32).to_le_bytes()[..4]);
             fingerprint[7..].copy_from_slice(&n.to_le_bytes());
@@ -295,8 +339,15 @@ mod tests {
                 );
             }
         }
-        let fingerprints: Vec<Fingerprint> = locations.iter().map(|slot| slot.fingerprint).collect();
-        fingerprints.iter().for_each(|fingerprint| assert!(locations.remove(fingerprint).is_some()));
-        assert!(locations.len() == 0 && bytes(&locations) < fingerprints.len() * 10, "{}", bytes(&locations));
+        let fingerprints: Vec<Fingerprint> =
+            locations.iter().map(|slot| slot.fingerprint).collect();
+        fingerprints
+            .iter()
+            .for_each(|fingerprint| assert!(locations.remove(fingerprint).is_some()));
+        assert!(
+            locations.len() == 0 && bytes(&locations) < fingerprints.len() * 10,
+            "{}",
+            bytes(&locations)
+        );
     }
 }

@@ -52,7 +52,11 @@ pub(super) fn was_walked(marks: u8, codec: LinkCodec) -> bool {
 /// Marks of a DAG-PB block below which a concurrent marker has completed its walk. Only concurrent markers rely on it,
 /// because they skip missing blocks.
 pub(super) fn walked_concurrently(marks: u8) -> u8 {
-    if marks & WALKED == 0 { marks | WALKED } else { marks }
+    if marks & WALKED == 0 {
+        marks | WALKED
+    } else {
+        marks
+    }
 }
 
 /// Whether the collection or a concurrent marker has followed the block's links with this codec.
@@ -62,7 +66,11 @@ pub(super) fn was_walked_concurrently(marks: u8, codec: LinkCodec) -> bool {
 
 /// Marks at the start of a collection: unmarked, and young only if the generation still is.
 pub(super) fn cleared(marks: u8, young: YoungGenerations) -> u8 {
-    if young.contains(marks) { marks & GENERATION } else { 0 }
+    if young.contains(marks) {
+        marks & GENERATION
+    } else {
+        0
+    }
 }
 
 /// The codec with which a block's links are decoded.
@@ -174,7 +182,9 @@ impl Generations {
         (self.first, self.before, self.touched) = (oldest(self), 0, 0);
         self.bytes = 0;
         self.has_ended = false;
-        YoungGenerations((self.first..=self.now).fold(0, |names, generation| names | (1 << Self::id_of(generation).0)))
+        YoungGenerations((self.first..=self.now).fold(0, |names, generation| {
+            names | (1 << Self::id_of(generation).0)
+        }))
     }
 }
 
@@ -192,17 +202,26 @@ mod tests {
         let old = touched(fresh, now);
         assert!(!young.protects(old) && young.protects(marked(old)));
         let cbor = walked(old, LinkCodec::DagCbor);
-        assert!(is_marked(cbor) && was_walked(cbor, LinkCodec::DagCbor) && !was_walked(cbor, LinkCodec::DagPb));
+        assert!(
+            is_marked(cbor)
+                && was_walked(cbor, LinkCodec::DagCbor)
+                && !was_walked(cbor, LinkCodec::DagPb)
+        );
         assert!(!was_walked(walked(old, LinkCodec::Other), LinkCodec::Other));
         let beside = walked_concurrently(marked(old));
         assert!(
-            was_walked_concurrently(beside, LinkCodec::DagPb) && !was_walked_concurrently(beside, LinkCodec::DagCbor)
+            was_walked_concurrently(beside, LinkCodec::DagPb)
+                && !was_walked_concurrently(beside, LinkCodec::DagCbor)
         );
         assert!(
-            !was_walked(beside, LinkCodec::DagPb) && was_walked(walked(beside, LinkCodec::DagPb), LinkCodec::DagPb)
+            !was_walked(beside, LinkCodec::DagPb)
+                && was_walked(walked(beside, LinkCodec::DagPb), LinkCodec::DagPb)
         );
         assert_eq!(walked_concurrently(cbor), cbor);
-        assert_eq!((cleared(cbor, young), cleared(marked(fresh), young)), (0, fresh));
+        assert_eq!(
+            (cleared(cbor, young), cleared(marked(fresh), young)),
+            (0, fresh)
+        );
     }
 
     /// Additions and collections in random order: blocks touched by a running addition are protected, and other old
@@ -233,7 +252,9 @@ mod tests {
                 2 => {
                     let before = all.now;
                     let young = all.advance();
-                    marks.iter_mut().for_each(|marks| *marks = cleared(*marks, young));
+                    marks
+                        .iter_mut()
+                        .for_each(|marks| *marks = cleared(*marks, young));
                     for held in adding.iter().flat_map(|(_, held)| held) {
                         assert!(young.protects(marks[*held]));
                     }
@@ -281,7 +302,10 @@ mod tests {
             let began = all.enter(false);
             let young = all.advance();
             let spared = names.iter().filter(|marks| young.protects(**marks)).count();
-            assert!(spared * each <= (names.len() * each / 3).max(MIN_BLOCKS as usize), "{spared} of 500 times {each}");
+            assert!(
+                spared * each <= (names.len() * each / 3).max(MIN_BLOCKS as usize),
+                "{spared} of 500 times {each}"
+            );
             // Young generations stay the same during a collection.
             let now = all.current();
             all.touch(1 << 20);

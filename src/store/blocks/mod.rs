@@ -93,7 +93,12 @@ pub struct Damage {
 
 impl Damage {
     fn new(segment: u32, offset: u64, cid: Option<Cid>, reason: &str) -> Self {
-        Damage { segment, offset, cid, reason: reason.into() }
+        Damage {
+            segment,
+            offset,
+            cid,
+            reason: reason.into(),
+        }
     }
 }
 
@@ -160,20 +165,37 @@ impl Blocks {
         let (jobs, job_queue) = mpsc::channel(QUEUE);
         let (syncs, sync_queue) = mpsc::channel(QUEUE);
         let start = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            thread::Builder::new().name(name.into()).spawn(run).map_err(StoreError::io("starting a block store thread"))
+            thread::Builder::new()
+                .name(name.into())
+                .spawn(run)
+                .map_err(StoreError::io("starting a block store thread"))
         };
         let writer = Writer::new(Arc::clone(&core), checkpoint);
         let (syncer, checkpoints) = (Arc::clone(&core), jobs.clone());
         let (compacts, requests) = mpsc::channel(compact::MAX_REQUESTS);
         let compactor = Compactor::new(Arc::clone(&core), jobs.clone(), syncs.clone());
-        let mut inner =
-            Inner { core, jobs: Some(jobs), syncs: Some(syncs), compacts: Some(compacts), threads: Vec::new() };
-        inner.threads.push(start("blocks-write", Box::new(move || writer.run(job_queue)))?);
-        inner
-            .threads
-            .push(start("blocks-sync", Box::new(move || writer::run_syncer(&syncer, sync_queue, &checkpoints)))?);
-        inner.threads.push(start("blocks-compact", Box::new(move || compactor.run(requests)))?);
-        let blocks = Blocks { inner: Arc::new(inner) };
+        let mut inner = Inner {
+            core,
+            jobs: Some(jobs),
+            syncs: Some(syncs),
+            compacts: Some(compacts),
+            threads: Vec::new(),
+        };
+        inner.threads.push(start(
+            "blocks-write",
+            Box::new(move || writer.run(job_queue)),
+        )?);
+        inner.threads.push(start(
+            "blocks-sync",
+            Box::new(move || writer::run_syncer(&syncer, sync_queue, &checkpoints)),
+        )?);
+        inner.threads.push(start(
+            "blocks-compact",
+            Box::new(move || compactor.run(requests)),
+        )?);
+        let blocks = Blocks {
+            inner: Arc::new(inner),
+        };
         // Syncs writes that survived a crash.
         if !blocks.inner.core.is_synced() {
             blocks.begin_sync();
@@ -213,7 +235,11 @@ impl Blocks {
 
     /// As [`Blocks::put`], for blocks from other peers: a long download leaves the page cache.
     pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
-        self.inner.core.tiering.fetched.fetch_add(blocks.len() as u64, Ordering::Relaxed);
+        self.inner
+            .core
+            .tiering
+            .fetched
+            .fetch_add(blocks.len() as u64, Ordering::Relaxed);
         let mut blocks = match self.disk_cache() {
             Some(cache) => cache.take_expected(blocks).await,
             None => blocks,
@@ -254,7 +280,8 @@ impl Blocks {
 
     /// As [`Blocks::put_needed`], also into the disk's reserved space: for directories that replace those with more entries.
     pub(crate) async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
-        self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement).await
+        self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement)
+            .await
     }
 
     async fn put_new(
@@ -326,7 +353,9 @@ impl Blocks {
             return Ok(Some(data.len() as u32));
         }
         let index = self.inner.core.index();
-        Ok(index.intact(&index.key(&cid.hash().to_bytes())).map(|location| location.size()))
+        Ok(index
+            .intact(&index.key(&cid.hash().to_bytes()))
+            .map(|location| location.size()))
     }
 
     /// The block's links, as passed to [`Blocks::put`]. `None` if the block is missing or was put under another codec:
@@ -339,8 +368,9 @@ impl Blocks {
             return Ok(None);
         }
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
-        let found =
-            found.filter(|(record, at)| record.cid.codec() == cid.codec() && !(at.is_stub() && self.is_broken(cid)));
+        let found = found.filter(|(record, at)| {
+            record.cid.codec() == cid.codec() && !(at.is_stub() && self.is_broken(cid))
+        });
         heavy::step(found.as_ref().map_or(0, |(record, _)| record.meta.len())).await;
         Ok(found.and_then(|(record, _)| record::meta_links(&record.meta)))
     }
@@ -365,8 +395,14 @@ impl Blocks {
     pub async fn compact(&self, least: u8) -> Result<Compacted, StoreError> {
         let (reply, wait) = oneshot::channel();
         let compacts = self.inner.compacts.as_ref().ok_or(StoreError::Closed)?;
-        let request = compact::CompactRequest { least, reply: Some(reply) };
-        compacts.send(request).await.map_err(|_| StoreError::Closed)?;
+        let request = compact::CompactRequest {
+            least,
+            reply: Some(reply),
+        };
+        compacts
+            .send(request)
+            .await
+            .map_err(|_| StoreError::Closed)?;
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
@@ -377,7 +413,10 @@ impl Blocks {
             && let Some(compacts) = &self.inner.compacts
         {
             // A full queue means that a compaction is pending.
-            let _ = compacts.try_send(compact::CompactRequest { least: TIDY_PERCENT, reply: None });
+            let _ = compacts.try_send(compact::CompactRequest {
+                least: TIDY_PERCENT,
+                reply: None,
+            });
         }
     }
 
@@ -394,9 +433,16 @@ impl Blocks {
     /// Limits the bytes of the segment files: a put beyond the limit fails, and one beyond the watermark wakes
     /// [`Blocks::crossed`]. `None` removes the limit.
     pub fn set_limit(&self, limit: Option<u64>, watermark_percent: u8) {
-        let watermark = limit.map(|limit| (u128::from(limit) * u128::from(watermark_percent) / 100) as u64);
-        self.inner.core.limit.store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.inner.core.watermark.store(watermark.unwrap_or(u64::MAX), Ordering::Relaxed);
+        let watermark =
+            limit.map(|limit| (u128::from(limit) * u128::from(watermark_percent) / 100) as u64);
+        self.inner
+            .core
+            .limit
+            .store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.inner
+            .core
+            .watermark
+            .store(watermark.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Bytes above which garbage should be collected.
@@ -422,17 +468,28 @@ impl Blocks {
 
     /// About `limit` CIDs from `from` on, and the cursor of the next page (`None` at the end). Pages before the end may
     /// be empty; blocks put or removed meanwhile may or may not be listed.
-    pub async fn list(&self, from: Option<Cursor>, limit: usize) -> Result<(Vec<Cid>, Option<Cursor>), StoreError> {
+    pub async fn list(
+        &self,
+        from: Option<Cursor>,
+        limit: usize,
+    ) -> Result<(Vec<Cid>, Option<Cursor>), StoreError> {
         let core = Arc::clone(&self.inner.core);
-        let task = crate::base::spawn_blocking(move || visit::list(&core, from.unwrap_or_default(), limit));
-        task.await.map_err(|_| StoreError::Closed)?.map_err(StoreError::io("listing blocks"))
+        let task = crate::base::spawn_blocking(move || {
+            visit::list(&core, from.unwrap_or_default(), limit)
+        });
+        task.await
+            .map_err(|_| StoreError::Closed)?
+            .map_err(StoreError::io("listing blocks"))
     }
 
     /// The position from which a listing has the blocks that are put from now on.
     pub(crate) fn end(&self) -> Cursor {
         let index = self.inner.core.index();
         let last = index.segments.last_key_value();
-        last.map_or_else(Cursor::default, |(segment, info)| Cursor { segment: *segment, offset: info.len as u32 })
+        last.map_or_else(Cursor::default, |(segment, info)| Cursor {
+            segment: *segment,
+            offset: info.len as u32,
+        })
     }
 
     /// CIDs of newly stored blocks, in batches. A receiver that lags loses the oldest batches and gets an error.
@@ -446,27 +503,42 @@ impl Blocks {
     }
 
     /// As [`Blocks::verify`], adding the number of blocks checked so far to `counted`.
-    pub async fn verify_counted(&self, counted: Arc<AtomicU64>) -> Result<VerifyReport, StoreError> {
+    pub async fn verify_counted(
+        &self,
+        counted: Arc<AtomicU64>,
+    ) -> Result<VerifyReport, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let stop = CancellationToken::new();
         let _caller = stop.clone().drop_guard();
         let task = crate::base::spawn_blocking(move || visit::verify(&core, &counted, &stop));
-        task.await.map_err(|_| StoreError::Closed)?.map_err(StoreError::io("verifying blocks"))
+        task.await
+            .map_err(|_| StoreError::Closed)?
+            .map_err(StoreError::io("verifying blocks"))
     }
 
     /// Checks the heads and checkpoints of all segments and rewrites damaged checkpoints; blocks.
     pub(crate) fn check_checkpoints(&self) -> Result<Vec<Fault>, StoreError> {
-        let found = visit::check_checkpoints(&self.inner.core).map_err(StoreError::io("checking the block files"))?;
+        let found = visit::check_checkpoints(&self.inner.core)
+            .map_err(StoreError::io("checking the block files"))?;
         let fault = |(path, offset, reason, mended): (PathBuf, u64, &str, bool)| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            Fault { offset: Some(offset), mended, ..Fault::of(format!("blocks/{name}"), reason) }
+            Fault {
+                offset: Some(offset),
+                mended,
+                ..Fault::of(format!("blocks/{name}"), reason)
+            }
         };
         Ok(found.into_iter().map(fault).collect())
     }
 
     /// Whether segments are retained because the disk returned I/O errors for parts of them.
     pub fn has_unread(&self) -> bool {
-        self.inner.core.index().segments.values().any(|info| info.unreadable == index::Unreadable::Retained)
+        self.inner
+            .core
+            .index()
+            .segments
+            .values()
+            .any(|info| info.unreadable == index::Unreadable::Retained)
     }
 
     /// Allows the removal of segments that are retained because of I/O errors.
@@ -477,7 +549,12 @@ impl Blocks {
 
     /// Writes tombstones for blocks that are missing because of damage. Durable after [`Blocks::sync`].
     pub async fn forget(&self, cids: Vec<Cid>) -> Result<(), StoreError> {
-        let tombstones = cids.iter().map(|cid| MovedRecord::Tombstone { hash: cid.hash().to_bytes() }).collect();
+        let tombstones = cids
+            .iter()
+            .map(|cid| MovedRecord::Tombstone {
+                hash: cid.hash().to_bytes(),
+            })
+            .collect();
         self.job(|reply| Job::Move(tombstones, reply)).await
     }
 
@@ -488,13 +565,20 @@ impl Blocks {
 
     /// The number of blocks that were found damaged since the opening and are not repaired.
     pub(crate) fn damaged_since_opening(&self) -> usize {
-        self.inner.core.later_damage.lock().unwrap_or_else(std::sync::PoisonError::into_inner).len()
+        self.inner
+            .core
+            .later_damage
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .len()
     }
 
     /// Blocks lost to damage, found at or after the opening; with their CIDs (as raw blocks) where these are known.
     pub async fn lost(&self) -> Result<Vec<Damage>, StoreError> {
         let core = Arc::clone(&self.inner.core);
-        crate::base::spawn_blocking(move || visit::lost(&core)).await.map_err(|_| StoreError::Closed)
+        crate::base::spawn_blocking(move || visit::lost(&core))
+            .await
+            .map_err(|_| StoreError::Closed)
     }
 
     /// Damage found when the store was opened.
@@ -508,7 +592,10 @@ impl Blocks {
     }
 
     async fn job(&self, job: impl FnOnce(Reply) -> Job) -> Result<(), StoreError> {
-        self.begin(job).await?.await.map_err(|_| StoreError::Closed)?
+        self.begin(job)
+            .await?
+            .await
+            .map_err(|_| StoreError::Closed)?
     }
 
     /// Queues a job; returns the receiver of its result.
@@ -518,7 +605,9 @@ impl Blocks {
     ) -> Result<oneshot::Receiver<Result<(), StoreError>>, StoreError> {
         let (reply, wait) = oneshot::channel();
         let jobs = self.inner.jobs.as_ref().ok_or(StoreError::Closed)?;
-        jobs.send(job(reply)).await.map_err(|_| StoreError::Closed)?;
+        jobs.send(job(reply))
+            .await
+            .map_err(|_| StoreError::Closed)?;
         Ok(wait)
     }
 }

@@ -61,7 +61,14 @@ pub(super) fn open(
         None => {
             let segment = segments.last().map_or(1, |last| last + 1);
             let (salt, active) = create(dir, segment).map_err(&io)?;
-            index.segments.insert(segment, SegmentInfo { salt, len: HEAD_BYTES as u64, ..SegmentInfo::default() });
+            index.segments.insert(
+                segment,
+                SegmentInfo {
+                    salt,
+                    len: HEAD_BYTES as u64,
+                    ..SegmentInfo::default()
+                },
+            );
             let loaded = checkpoint::load(Path::new(""), None);
             let mut checkpoint = Checkpoint::new(&checkpoint_path(dir, segment), salt, &loaded);
             save(&mut checkpoint, HEAD_BYTES as u64);
@@ -72,7 +79,10 @@ pub(super) fn open(
     let unsynced = active.end - durable;
     let core = Core::new(dir, segment_bytes, cache_bytes, index, active, damage, lock);
     core.written.store(unsynced, Ordering::Release);
-    core.synced_at.lock().unwrap_or_else(PoisonError::into_inner).1 = durable;
+    core.synced_at
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .1 = durable;
     Ok((core, checkpoint))
 }
 
@@ -85,11 +95,23 @@ pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment
     }
     let salt = random::u64();
     let path = segment_path(dir, segment);
-    let mut file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
     file.write_all(&record::encode_head(salt))?;
     file.sync_all()?;
     sync_dir(dir)?;
-    Ok((salt, ActiveSegment { segment, end: HEAD_BYTES as u64, file: Arc::new(file) }))
+    Ok((
+        salt,
+        ActiveSegment {
+            segment,
+            end: HEAD_BYTES as u64,
+            file: Arc::new(file),
+        },
+    ))
 }
 
 /// Numbers of the segments, ascending. Checkpoints without a segment are removed, because numbers can be reused.
@@ -97,7 +119,11 @@ fn list(dir: &Path) -> io::Result<Vec<u32>> {
     let (mut segments, mut checkpoints) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        let Some(number) = path.file_stem().and_then(|s| s.to_str()).and_then(|s| s.parse::<u32>().ok()) else {
+        let Some(number) = path
+            .file_stem()
+            .and_then(|s| s.to_str())
+            .and_then(|s| s.parse::<u32>().ok())
+        else {
             continue;
         };
         match path.extension().and_then(|e| e.to_str()) {
@@ -107,7 +133,10 @@ fn list(dir: &Path) -> io::Result<Vec<u32>> {
             _ => {}
         }
     }
-    for (_, path) in checkpoints.into_iter().filter(|(number, _)| !segments.contains(number)) {
+    for (_, path) in checkpoints
+        .into_iter()
+        .filter(|(number, _)| !segments.contains(number))
+    {
         fs::remove_file(path)?;
     }
     segments.sort_unstable();
@@ -135,12 +164,22 @@ fn read(
             fs::remove_file(&path)?;
             let _ = fs::remove_file(&checkpoint_path);
         } else {
-            damage.push(Damage::new(segment, 0, None, "the segment's head is corrupt"));
+            damage.push(Damage::new(
+                segment,
+                0,
+                None,
+                "the segment's head is corrupt",
+            ));
         }
         return Ok(None);
     };
     if own_salt.is_none() {
-        damage.push(Damage::new(segment, 0, None, "the segment's head is corrupt; its copy in the checkpoint is used"));
+        damage.push(Damage::new(
+            segment,
+            0,
+            None,
+            "the segment's head is corrupt; its copy in the checkpoint is used",
+        ));
     }
     if fs::metadata(&checkpoint_path).is_ok_and(|found| found.len() > loaded.end) {
         tracing::warn!(
@@ -149,30 +188,61 @@ fn read(
             "a checkpoint is corrupt; it is rebuilt from its segment"
         );
     }
-    index.segments.insert(segment, SegmentInfo { salt, len, ..SegmentInfo::default() });
+    index.segments.insert(
+        segment,
+        SegmentInfo {
+            salt,
+            len,
+            ..SegmentInfo::default()
+        },
+    );
     if loaded.covered > len {
-        tracing::warn!(segment, "the checkpoint covers more than its segment has; it is rebuilt");
-        let missing = loaded.found.iter().filter(|found| found.kind == RecordKind::Put && found.end() > len);
-        damage.extend(
-            missing.map(|found| Damage::new(segment, found.offset.into(), None, "the segment file is too short")),
+        tracing::warn!(
+            segment,
+            "the checkpoint covers more than its segment has; it is rebuilt"
         );
+        let missing = loaded
+            .found
+            .iter()
+            .filter(|found| found.kind == RecordKind::Put && found.end() > len);
+        damage.extend(missing.map(|found| {
+            Damage::new(
+                segment,
+                found.offset.into(),
+                None,
+                "the segment file is too short",
+            )
+        }));
         loaded = checkpoint::load(Path::new(""), None);
     }
     if loaded.covered < len {
         drop_page_cache(&file);
     }
     let walk = scan::scan_segment(&file, segment, salt, loaded.covered)?;
-    loaded.found.iter().chain(&walk.found).for_each(|found| apply(index, segment, found));
+    loaded
+        .found
+        .iter()
+        .chain(&walk.found)
+        .for_each(|found| apply(index, segment, found));
     damage.extend(walk.damage);
     let scanned = walk.end > loaded.covered;
     // A damaged segment is not appended to, so that it stays as it is.
     let goes_on = last && own_salt.is_some() && !walk.unreadable;
     if scanned || walk.end < len {
         if walk.end < len && last && !walk.unreadable {
-            tracing::warn!(segment, offset = walk.end, "the block store ends in a torn write; it is cut off");
+            tracing::warn!(
+                segment,
+                offset = walk.end,
+                "the block store ends in a torn write; it is cut off"
+            );
             file.set_len(walk.end)?;
         } else if walk.end < len {
-            damage.push(Damage::new(segment, walk.end, None, "the segment ends in bytes that are no records"));
+            damage.push(Damage::new(
+                segment,
+                walk.end,
+                None,
+                "the segment ends in bytes that are no records",
+            ));
         }
         // Records found by the scan may not be durable yet. Only the newest segment is left to the next regular sync: a
         // start should not wait for everything that the disk has to write after a crash.
@@ -180,11 +250,23 @@ fn read(
             file.sync_all()?;
         }
     }
-    let durable = if goes_on && scanned { loaded.covered } else { walk.end };
-    let end = if last && !walk.unreadable { walk.end } else { len };
+    let durable = if goes_on && scanned {
+        loaded.covered
+    } else {
+        walk.end
+    };
+    let end = if last && !walk.unreadable {
+        walk.end
+    } else {
+        len
+    };
     if let Some(info) = index.segments.get_mut(&segment) {
         info.len = end;
-        info.unreadable = if walk.unreadable { Unreadable::Retained } else { Unreadable::Nothing };
+        info.unreadable = if walk.unreadable {
+            Unreadable::Retained
+        } else {
+            Unreadable::Nothing
+        };
     }
     let mut checkpoint = Checkpoint::new(&checkpoint_path, salt, &loaded);
     walk.found.iter().for_each(|found| checkpoint.push(found));
@@ -192,7 +274,17 @@ fn read(
     if !walk.unreadable {
         save(&mut checkpoint, durable);
     }
-    Ok(goes_on.then(|| (ActiveSegment { segment, end, file: Arc::new(file) }, checkpoint, durable)))
+    Ok(goes_on.then(|| {
+        (
+            ActiveSegment {
+                segment,
+                end,
+                file: Arc::new(file),
+            },
+            checkpoint,
+            durable,
+        )
+    }))
 }
 
 /// Writes a checkpoint. Errors are logged: the repo must open on a full disk.
@@ -204,7 +296,12 @@ fn save(checkpoint: &mut Checkpoint, synced: u64) {
 
 fn apply(index: &mut Index, segment: u32, found: &FoundRecord) {
     let key = index.key(&found.hash);
-    let location = Location { segment, offset: found.offset, meta_len: found.meta_len, data_len: found.data_len };
+    let location = Location {
+        segment,
+        offset: found.offset,
+        meta_len: found.meta_len,
+        data_len: found.data_len,
+    };
     match found.kind {
         RecordKind::Delete => {
             index.remove(&key);

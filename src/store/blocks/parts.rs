@@ -22,7 +22,12 @@ pub(super) enum Part {
 }
 
 /// Writes all parts at offset `at`.
-pub(super) fn write_parts(file: &File, mut at: u64, scratch: &[u8], parts: &[Part]) -> io::Result<()> {
+pub(super) fn write_parts(
+    file: &File,
+    mut at: u64,
+    scratch: &[u8],
+    parts: &[Part],
+) -> io::Result<()> {
     let mut from = 0;
     let mut slices: Vec<&[u8]> = Vec::with_capacity(parts.len());
     for part in parts {
@@ -39,7 +44,9 @@ pub(super) fn write_parts(file: &File, mut at: u64, scratch: &[u8], parts: &[Par
         let mut remaining = CALL_BYTES;
         let within = rest.iter().take(MAX_SLICES).map_while(|slice| {
             let part = &slice[..slice.len().min(remaining)];
-            (remaining > 0).then(|| IoSlice::new(part)).inspect(|_| remaining -= part.len())
+            (remaining > 0)
+                .then(|| IoSlice::new(part))
+                .inspect(|_| remaining -= part.len())
         });
         let bufs: Vec<IoSlice<'_>> = within.collect();
         let mut n = match pwritev(file, &bufs, at) {

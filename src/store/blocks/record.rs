@@ -41,8 +41,9 @@ pub(super) fn encode_head(salt: u64) -> [u8; HEAD_BYTES] {
 /// The salt in a segment's head, if the head is valid.
 pub(super) fn decode_head(bytes: &[u8]) -> Option<u64> {
     let bytes = bytes.get(..HEAD_BYTES)?;
-    let fine =
-        bytes[..8] == FILE_MAGIC && u32_at(bytes, 8) == FORMAT && crc32fast::hash(&bytes[..20]) == u32_at(bytes, 20);
+    let fine = bytes[..8] == FILE_MAGIC
+        && u32_at(bytes, 8) == FORMAT
+        && crc32fast::hash(&bytes[..20]) == u32_at(bytes, 20);
     fine.then(|| u64_at(bytes, 12))
 }
 
@@ -57,12 +58,21 @@ pub(super) fn block_len(data_len: u32) -> u32 {
 
 /// The bytes after the meta part in a record with this data length.
 pub(super) fn stored_len(data_len: u32) -> u32 {
-    if is_stub(data_len) { STUB_BYTES } else { data_len }
+    if is_stub(data_len) {
+        STUB_BYTES
+    } else {
+        data_len
+    }
 }
 
 /// The data length and the data of the stub of a block of `size` bytes.
 pub(super) fn stub(size: u32, at: PackOffset) -> (u32, Bytes) {
-    (size | STUB, [&at.pack.to_le_bytes()[..], &at.offset.to_le_bytes()].concat().into())
+    (
+        size | STUB,
+        [&at.pack.to_le_bytes()[..], &at.offset.to_le_bytes()]
+            .concat()
+            .into(),
+    )
 }
 
 /// Type of a record.
@@ -96,7 +106,13 @@ impl RecordHead {
         let fine = bytes[..4] == MAGIC
             && meta_len as usize <= MAX_META_BYTES
             && block_len(data_len) as usize <= MAX_BLOCK_BYTES;
-        fine.then(|| RecordHead { kind, meta_len, data_len, head_crc: u32_at(bytes, 4), data_crc: u32_at(bytes, 8) })
+        fine.then(|| RecordHead {
+            kind,
+            meta_len,
+            data_len,
+            head_crc: u32_at(bytes, 4),
+            data_crc: u32_at(bytes, 8),
+        })
     }
 
     /// Length of the whole record.
@@ -106,7 +122,9 @@ impl RecordHead {
 
     /// Whether the fixed part and meta part at the start of `bytes` match their checksum.
     pub(super) fn head_valid(&self, bytes: &[u8], salt: u64) -> bool {
-        bytes.get(8..RECORD_BYTES + self.meta_len as usize).is_some_and(|head| salted_crc(head, salt) == self.head_crc)
+        bytes
+            .get(8..RECORD_BYTES + self.meta_len as usize)
+            .is_some_and(|head| salted_crc(head, salt) == self.head_crc)
     }
 
     /// Whether `data` matches its length and checksum.
@@ -117,8 +135,16 @@ impl RecordHead {
 
 /// Appends a block's record without its data; returns the length of the meta part, or `None` if there are too many
 /// links.
-pub(super) fn push_put(out: &mut Vec<u8>, salt: u64, cid: &Cid, links: &[Cid], data: &[u8]) -> Option<u32> {
-    push(out, salt, RecordKind::Put, data, data.len() as u32, |out| push_meta(out, cid, links))
+pub(super) fn push_put(
+    out: &mut Vec<u8>,
+    salt: u64,
+    cid: &Cid,
+    links: &[Cid],
+    data: &[u8],
+) -> Option<u32> {
+    push(out, salt, RecordKind::Put, data, data.len() as u32, |out| {
+        push_meta(out, cid, links)
+    })
 }
 
 /// Appends a block's meta part.
@@ -129,13 +155,23 @@ pub(super) fn push_meta(out: &mut Vec<u8>, cid: &Cid, links: &[Cid]) {
 }
 
 /// Appends a block's record without its data, with the meta part of an existing record.
-pub(super) fn push_copy(out: &mut Vec<u8>, salt: u64, meta: &[u8], data: &[u8], data_len: u32) -> Option<u32> {
-    push(out, salt, RecordKind::Put, data, data_len, |out| out.extend_from_slice(meta))
+pub(super) fn push_copy(
+    out: &mut Vec<u8>,
+    salt: u64,
+    meta: &[u8],
+    data: &[u8],
+    data_len: u32,
+) -> Option<u32> {
+    push(out, salt, RecordKind::Put, data, data_len, |out| {
+        out.extend_from_slice(meta)
+    })
 }
 
 /// Appends a tombstone.
 pub(super) fn push_delete(out: &mut Vec<u8>, salt: u64, hash: &[u8]) -> Option<u32> {
-    push(out, salt, RecordKind::Delete, &[], 0, |out| out.extend_from_slice(hash))
+    push(out, salt, RecordKind::Delete, &[], 0, |out| {
+        out.extend_from_slice(hash)
+    })
 }
 
 fn push(
@@ -224,26 +260,47 @@ pub(super) struct CheckedRecord {
 impl CheckedRecord {
     /// Hashes the block. A stub has only its checksums.
     pub(super) fn verify(&self) -> Result<(), BlockError> {
-        if self.archived.is_some() { Ok(()) } else { Block::verify(self.cid, self.data.clone()).map(drop) }
+        if self.archived.is_some() {
+            Ok(())
+        } else {
+            Block::verify(self.cid, self.data.clone()).map(drop)
+        }
     }
 }
 
 /// Verifies a block's record.
-pub(super) fn check(record: &Bytes, salt: u64, with_data: bool) -> Result<CheckedRecord, &'static str> {
+pub(super) fn check(
+    record: &Bytes,
+    salt: u64,
+    with_data: bool,
+) -> Result<CheckedRecord, &'static str> {
     let head = RecordHead::decode(record).ok_or("no record begins here")?;
     if !head.head_valid(record, salt) {
         return Err("the record's head does not match its checksum");
     }
     let data_at = RECORD_BYTES + head.meta_len as usize;
     let meta = record.slice(RECORD_BYTES..data_at);
-    let data = if with_data { record.slice(data_at..) } else { Bytes::new() };
+    let data = if with_data {
+        record.slice(data_at..)
+    } else {
+        Bytes::new()
+    };
     if with_data && !head.data_valid(&data) {
         return Err("the block's data does not match its checksum");
     }
-    let cid = meta_cid(&meta).filter(|_| head.kind == RecordKind::Put).ok_or("the record holds no block")?;
-    let archived =
-        (with_data && is_stub(head.data_len)).then(|| PackOffset { pack: u64_at(&data, 0), offset: u32_at(&data, 8) });
-    Ok(CheckedRecord { cid, meta, data, archived })
+    let cid = meta_cid(&meta)
+        .filter(|_| head.kind == RecordKind::Put)
+        .ok_or("the record holds no block")?;
+    let archived = (with_data && is_stub(head.data_len)).then(|| PackOffset {
+        pack: u64_at(&data, 0),
+        offset: u32_at(&data, 8),
+    });
+    Ok(CheckedRecord {
+        cid,
+        meta,
+        data,
+        archived,
+    })
 }
 
 #[cfg(test)]
@@ -253,7 +310,9 @@ mod tests {
 
     #[test]
     fn records_round_trip_and_flipped_bits_are_detected() {
-        let link = *Block::new(Codec::Raw, Hash::Blake3, &b"link"[..]).unwrap().cid();
+        let link = *Block::new(Codec::Raw, Hash::Blake3, &b"link"[..])
+            .unwrap()
+            .cid();
         let block = Block::new_v0(&b"data"[..]).unwrap();
         let mut bytes = Vec::new();
         push_put(&mut bytes, 5, block.cid(), &[link, link], block.data()).unwrap();

@@ -66,7 +66,13 @@ struct UnreadablePages {
 
 impl<'a> Window<'a> {
     pub(super) fn new(file: &'a File, read_bytes: usize) -> Self {
-        Window { file, start: 0, buffer: Vec::new(), read_bytes, unreadable: UnreadablePages::default() }
+        Window {
+            file,
+            start: 0,
+            buffer: Vec::new(),
+            read_bytes,
+            unreadable: UnreadablePages::default(),
+        }
     }
 
     /// Whether any page was unreadable.
@@ -95,11 +101,24 @@ impl<'a> Window<'a> {
 
 /// Reads until `buffer` is full or the file ends; blocks.
 pub(super) fn read_at(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
-    fill(file, buffer, at, &mut UnreadablePages { pages: MAX_UNREADABLE, end: 0 })
+    fill(
+        file,
+        buffer,
+        at,
+        &mut UnreadablePages {
+            pages: MAX_UNREADABLE,
+            end: 0,
+        },
+    )
 }
 
 /// As [`read_at`], with zeros for unreadable pages, up to [`MAX_UNREADABLE`] of them.
-fn fill(file: &File, buffer: &mut [u8], at: u64, unreadable: &mut UnreadablePages) -> io::Result<usize> {
+fn fill(
+    file: &File,
+    buffer: &mut [u8],
+    at: u64,
+    unreadable: &mut UnreadablePages,
+) -> io::Result<usize> {
     let mut have = 0;
     while have < buffer.len() {
         let (at, rest) = (at + have as u64, &mut buffer[have..]);
@@ -112,7 +131,10 @@ fn fill(file: &File, buffer: &mut [u8], at: u64, unreadable: &mut UnreadablePage
                 rest[..page].fill(0);
                 have += page;
                 if at >= unreadable.end {
-                    *unreadable = UnreadablePages { pages: unreadable.pages + 1, end: at - at % PAGE + PAGE };
+                    *unreadable = UnreadablePages {
+                        pages: unreadable.pages + 1,
+                        end: at - at % PAGE + PAGE,
+                    };
                 }
             }
             Err(e) => return Err(e.into()),
@@ -122,10 +144,18 @@ fn fill(file: &File, buffer: &mut [u8], at: u64, unreadable: &mut UnreadablePage
 }
 
 /// Scans the file of `segment` from offset `from` to its end.
-pub(super) fn scan_segment(file: &File, segment: u32, salt: u64, from: u64) -> io::Result<SegmentScan> {
+pub(super) fn scan_segment(
+    file: &File,
+    segment: u32,
+    salt: u64,
+    from: u64,
+) -> io::Result<SegmentScan> {
     let len = file.metadata()?.len();
     let mut window = Window::new(file, READ_BYTES);
-    let mut out = SegmentScan { end: from, ..SegmentScan::default() };
+    let mut out = SegmentScan {
+        end: from,
+        ..SegmentScan::default()
+    };
     // Bad bytes are damage only if a valid record follows; at the end they are a torn write.
     let mut doubtful = Vec::new();
     let mut at = from;
@@ -140,7 +170,12 @@ pub(super) fn scan_segment(file: &File, segment: u32, salt: u64, from: u64) -> i
         let whole = bytes.len() == head.total();
         if !whole || !head.head_valid(bytes, salt) {
             let next = resync(&mut window, at + 1, len, salt)?;
-            doubtful.push(Damage::new(segment, at, None, "the record's head does not match its checksum"));
+            doubtful.push(Damage::new(
+                segment,
+                at,
+                None,
+                "the record's head does not match its checksum",
+            ));
             at = next;
             continue;
         }
@@ -148,7 +183,13 @@ pub(super) fn scan_segment(file: &File, segment: u32, salt: u64, from: u64) -> i
         match record::meta_hash(head.kind, meta).filter(|_| head.data_valid(data)) {
             Some(hash) => {
                 let (meta_len, data_len) = (head.meta_len, head.data_len);
-                out.found.push(FoundRecord { kind: head.kind, offset: at as u32, meta_len, data_len, hash });
+                out.found.push(FoundRecord {
+                    kind: head.kind,
+                    offset: at as u32,
+                    meta_len,
+                    data_len,
+                    hash,
+                });
                 out.damage.append(&mut doubtful);
                 out.end = at + head.total() as u64;
             }
@@ -205,10 +246,17 @@ mod tests {
     fn unreadable_pages_are_zeros_up_to_a_limit() {
         // The first page of a process is unmapped: reading it fails with EIO, as a bad sector does.
         let memory = File::open("/proc/self/mem").unwrap();
-        assert_eq!(read_at(&memory, &mut [1], 0).unwrap_err().raw_os_error(), Some(5));
+        assert_eq!(
+            read_at(&memory, &mut [1], 0).unwrap_err().raw_os_error(),
+            Some(5)
+        );
         let mut window = Window::new(&memory, 100);
         assert_eq!(window.get(3000, 3000).unwrap(), [0; 3000]);
-        assert_eq!((window.has_unreadable(), window.unreadable.pages), (true, 2), "the rest of a page, and the next");
+        assert_eq!(
+            (window.has_unreadable(), window.unreadable.pages),
+            (true, 2),
+            "the rest of a page, and the next"
+        );
         assert_eq!(window.get(4000, 3000).unwrap().len(), 3000);
         assert_eq!(window.unreadable.pages, 2, "counted before");
         assert!(window.get(4000, MAX_UNREADABLE * PAGE as usize).is_err());

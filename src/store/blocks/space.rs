@@ -26,7 +26,9 @@ impl Blocks {
 
     /// The bytes that the storage limit leaves now.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.limit().unwrap_or(u64::MAX).saturating_sub(self.inner.core.index().disk_bytes())
+        self.limit()
+            .unwrap_or(u64::MAX)
+            .saturating_sub(self.inner.core.index().disk_bytes())
     }
 
     /// Keeps later additions from protecting the blocks that are stored now, if a generation can be spared for it.
@@ -48,7 +50,9 @@ impl Blocks {
     /// Waits while the reclaimer, if there is one, tries to free `bytes`.
     pub(crate) fn request_space(&self, bytes: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Some(reclaimer) = self.inner.core.reclaimer.get() else { return };
+            let Some(reclaimer) = self.inner.core.reclaimer.get() else {
+                return;
+            };
             let (_done, answered) = oneshot::channel();
 
             let asking = async {

@@ -13,13 +13,17 @@ pub(super) struct Random(u64);
 
 impl Random {
     pub(super) fn new() -> Self {
-        let seed = std::env::var("SEED").map_or_else(|_| random::u64(), |seed| seed.parse().unwrap());
+        let seed =
+            std::env::var("SEED").map_or_else(|_| random::u64(), |seed| seed.parse().unwrap());
         println!("seed {seed}");
         Random(seed)
     }
 
     pub(super) fn below(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        self.0 = self
+            .0
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         (self.0 >> 33) % n.max(1)
     }
 }
@@ -31,8 +35,15 @@ pub(super) fn open(dir: &Path) -> Blocks {
 pub(super) fn block(n: u64, len: usize) -> NewBlock {
     let mut data = n.to_le_bytes().to_vec();
     data.resize(len.max(8), n as u8);
-    let links = (0..n % 4).map(|i| *Block::new(Codec::Raw, Hash::Blake3, i.to_le_bytes().to_vec()).unwrap().cid());
-    NewBlock { block: Block::new(Codec::DagPb, Hash::Sha2_256, data).unwrap(), links: links.collect() }
+    let links = (0..n % 4).map(|i| {
+        *Block::new(Codec::Raw, Hash::Blake3, i.to_le_bytes().to_vec())
+            .unwrap()
+            .cid()
+    });
+    NewBlock {
+        block: Block::new(Codec::DagPb, Hash::Sha2_256, data).unwrap(),
+        links: links.collect(),
+    }
 }
 
 pub(super) async fn all(blocks: &Blocks) -> BTreeSet<Vec<u8>> {
@@ -65,9 +76,16 @@ async fn blocks_are_put_got_listed_and_removed() {
     let one = block(3, 100_000);
     let cid = *one.block.cid();
     assert_eq!(blocks.get(&cid).await.unwrap(), None);
-    blocks.put(vec![one.clone(), one.clone(), block(1, 8)]).await.unwrap();
-    let disk =
-        || std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>();
+    blocks
+        .put(vec![one.clone(), one.clone(), block(1, 8)])
+        .await
+        .unwrap();
+    let disk = || {
+        std::fs::read_dir(dir.path())
+            .unwrap()
+            .map(|file| file.unwrap().metadata().unwrap().len())
+            .sum::<u64>()
+    };
     blocks.sync().await.unwrap();
     let once = disk();
     assert!((100_008..102_000).contains(&once), "{once}");
@@ -100,7 +118,11 @@ async fn blocks_are_put_got_listed_and_removed() {
 #[test]
 fn verifying_ends_with_its_caller() {
     // With one blocking thread, work runs in the order in which it was started.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(1)
+        .build()
+        .unwrap();
     runtime.block_on(async {
         let dir = tempfile::tempdir().unwrap();
         let (blocks, counted) = (open(dir.path()), Arc::new(AtomicU64::new(0)));
@@ -122,8 +144,16 @@ async fn leaves_are_recognised_from_the_index_alone() {
     // The shortest link there is.
     let near = Cid::new_v1(0x55, Multihash::wrap(0, b"").unwrap());
     let mut told = 0;
-    for (n, links) in [vec![], vec![near], vec![far], vec![near, far]].into_iter().enumerate() {
-        let kinds = [(Codec::DagPb, 0), (Codec::DagPb, 1), (Codec::DagCbor, 1), (Codec::Raw, 1)];
+    for (n, links) in [vec![], vec![near], vec![far], vec![near, far]]
+        .into_iter()
+        .enumerate()
+    {
+        let kinds = [
+            (Codec::DagPb, 0),
+            (Codec::DagPb, 1),
+            (Codec::DagCbor, 1),
+            (Codec::Raw, 1),
+        ];
         for (kind, (codec, version)) in kinds.into_iter().enumerate() {
             if codec == Codec::Raw && !links.is_empty() {
                 continue;
@@ -136,12 +166,25 @@ async fn leaves_are_recognised_from_the_index_alone() {
             };
             let hash = *block.cid().hash();
             assert_eq!(blocks.claim_leaves([block.cid()]), [None], "not there");
-            blocks.put(vec![NewBlock { block, links: links.clone() }]).await.unwrap();
-            for asked in
-                [Cid::new_v0(hash).unwrap(), Cid::new_v1(0x70, hash), Cid::new_v1(0x71, hash), Cid::new_v1(0x55, hash)]
-            {
+            blocks
+                .put(vec![NewBlock {
+                    block,
+                    links: links.clone(),
+                }])
+                .await
+                .unwrap();
+            for asked in [
+                Cid::new_v0(hash).unwrap(),
+                Cid::new_v1(0x70, hash),
+                Cid::new_v1(0x71, hash),
+                Cid::new_v1(0x55, hash),
+            ] {
                 if let [Some(bytes)] = blocks.claim_leaves([&asked])[..] {
-                    assert_eq!((bytes, blocks.links(&asked).await.unwrap()), (3, Some(vec![])), "{asked}");
+                    assert_eq!(
+                        (bytes, blocks.links(&asked).await.unwrap()),
+                        (3, Some(vec![])),
+                        "{asked}"
+                    );
                     told += 1;
                 }
             }
@@ -160,7 +203,13 @@ async fn links_are_returned_only_for_the_codec_a_block_was_put_with() {
     let raw = Block::new(Codec::Raw, Hash::Sha2_256, data.clone()).unwrap();
     let raw_cid = *raw.cid();
     assert_eq!(blocks.links(&raw_cid).await.unwrap(), None);
-    blocks.put(vec![NewBlock { block: raw, links: vec![] }]).await.unwrap();
+    blocks
+        .put(vec![NewBlock {
+            block: raw,
+            links: vec![],
+        }])
+        .await
+        .unwrap();
     assert_eq!(blocks.links(&raw_cid).await.unwrap(), Some(vec![]));
     assert_eq!(blocks.links(&pb).await.unwrap(), None);
     assert_eq!(blocks.get(&pb).await.unwrap(), Some(data));
@@ -170,23 +219,40 @@ async fn links_are_returned_only_for_the_codec_a_block_was_put_with() {
     blocks.remove(vec![pb]).await.unwrap();
     blocks.put(vec![node.clone()]).await.unwrap();
     assert_eq!(blocks.links(&pb).await.unwrap(), Some(node.links));
-    assert_eq!(blocks.links(&Cid::new_v0(*pb.hash()).unwrap()).await.unwrap().unwrap().len(), 3);
+    assert_eq!(
+        blocks
+            .links(&Cid::new_v0(*pb.hash()).unwrap())
+            .await
+            .unwrap()
+            .unwrap()
+            .len(),
+        3
+    );
     assert_eq!(blocks.links(&raw_cid).await.unwrap(), Some(vec![]));
-    assert_eq!(blocks.links(&Cid::new_v1(0x71, *pb.hash())).await.unwrap(), None);
+    assert_eq!(
+        blocks.links(&Cid::new_v1(0x71, *pb.hash())).await.unwrap(),
+        None
+    );
 }
 
 #[tokio::test]
 async fn identity_blocks_are_never_stored() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
-    let new = NewBlock { block: Block::new(Codec::Raw, Hash::Identity, &b"me"[..]).unwrap(), links: vec![] };
+    let new = NewBlock {
+        block: Block::new(Codec::Raw, Hash::Identity, &b"me"[..]).unwrap(),
+        links: vec![],
+    };
     let cid = *new.block.cid();
     blocks.put(vec![new]).await.unwrap();
     assert_eq!(blocks.stat().blocks, 0);
     assert_eq!(blocks.get(&cid).await.unwrap().unwrap(), &b"me"[..]);
     assert_eq!(blocks.size(&cid).await.unwrap(), Some(2));
     assert_eq!(blocks.links(&cid).await.unwrap(), Some(vec![]));
-    assert_eq!(blocks.links(&Cid::new_v1(0x70, *cid.hash())).await.unwrap(), None);
+    assert_eq!(
+        blocks.links(&Cid::new_v1(0x70, *cid.hash())).await.unwrap(),
+        None
+    );
 }
 
 #[tokio::test]
@@ -201,11 +267,19 @@ async fn the_store_matches_a_map_after_crashes() {
             match random.below(12) {
                 0..=5 => {
                     let max = if random.below(8) == 0 { 60_000 } else { 600 };
-                    let numbers: Vec<u64> = (0..1 + random.below(6)).map(|_| random.below(200)).collect();
-                    let new = numbers.iter().map(|&n| block(n, 8 + (n * 37 % max) as usize)).collect::<Vec<_>>();
+                    let numbers: Vec<u64> = (0..1 + random.below(6))
+                        .map(|_| random.below(200))
+                        .collect();
+                    let new = numbers
+                        .iter()
+                        .map(|&n| block(n, 8 + (n * 37 % max) as usize))
+                        .collect::<Vec<_>>();
                     for (n, new) in numbers.iter().zip(&new) {
                         // The same number with another length is another block; the model keeps the first.
-                        if model.get(n).is_some_and(|old| old.block.cid() != new.block.cid()) {
+                        if model
+                            .get(n)
+                            .is_some_and(|old| old.block.cid() != new.block.cid())
+                        {
                             blocks.remove(vec![*model[n].block.cid()]).await.unwrap();
                         }
                         model.insert(*n, new.clone());
@@ -242,7 +316,8 @@ async fn the_store_matches_a_map_after_crashes() {
                     synced = model.clone();
                     for entry in fs::read_dir(crashed.path()).unwrap() {
                         let path = entry.unwrap().path();
-                        let old = fs::metadata(base.path().join(path.file_name().unwrap())).map_or(0, |m| m.len());
+                        let old = fs::metadata(base.path().join(path.file_name().unwrap()))
+                            .map_or(0, |m| m.len());
                         let len = fs::metadata(&path).unwrap().len();
                         if path.extension().is_some_and(|e| e == "seg") && len > old && old > 0 {
                             let file = OpenOptions::new().write(true).open(&path).unwrap();
@@ -250,7 +325,8 @@ async fn the_store_matches_a_map_after_crashes() {
                                 file.set_len(old + random.below(len - old)).unwrap();
                             } else {
                                 let at = old + random.below(len - old);
-                                file.write_all_at(&vec![0; (len - at) as usize], at).unwrap();
+                                file.write_all_at(&vec![0; (len - at) as usize], at)
+                                    .unwrap();
                             }
                         }
                     }
@@ -274,8 +350,14 @@ async fn the_store_matches_a_map_after_crashes() {
         let names: BTreeSet<_> = model.values().map(|b| b.block.cid().to_bytes()).collect();
         assert_eq!(all(&blocks).await, names);
         for new in model.values() {
-            assert_eq!(blocks.get(new.block.cid()).await.unwrap().as_ref(), Some(new.block.data()));
-            assert_eq!(blocks.links(new.block.cid()).await.unwrap().as_ref(), Some(&new.links));
+            assert_eq!(
+                blocks.get(new.block.cid()).await.unwrap().as_ref(),
+                Some(new.block.data())
+            );
+            assert_eq!(
+                blocks.links(new.block.cid()).await.unwrap().as_ref(),
+                Some(&new.links)
+            );
         }
     }
 }
@@ -304,7 +386,11 @@ async fn damage_is_reported_and_affects_only_its_block() {
         let blocks = open(copy.path());
         assert_eq!(blocks.damage().len(), (round + 1) % 2);
         // Not every filesystem supports RWF_NOWAIT.
-        assert!(many.iter().all(|new| blocks.at_hand(new.block.cid()).is_none_or(|data| data == new.block.data())));
+        assert!(many.iter().all(|new| {
+            blocks
+                .at_hand(new.block.cid())
+                .is_none_or(|data| data == new.block.data())
+        }));
         let report = blocks.verify().await.unwrap();
         assert_eq!((report.blocks, report.damaged.len()), (59, 1), "byte {at}");
         let found = report.damaged[0].offset;
@@ -330,28 +416,52 @@ async fn after_the_last_segment_number_the_store_is_read_only() {
     blocks.put(vec![block(1, 40_000)]).await.unwrap();
     drop(blocks);
     for kind in ["seg", "idx"] {
-        let [first, last] = [1, locations::MAX_SEGMENT].map(|n| dir.path().join(format!("{n:08}.{kind}")));
+        let [first, last] =
+            [1, locations::MAX_SEGMENT].map(|n| dir.path().join(format!("{n:08}.{kind}")));
         fs::rename(first, last).unwrap();
     }
     let blocks = open(dir.path());
     blocks.put(vec![block(2, 20_000)]).await.unwrap();
     for _ in 0..2 {
         let refused = blocks.put(vec![block(3, 20_000)]).await.unwrap_err();
-        assert!(refused.to_string().contains("up to 16777215; continue in a new repo"), "{refused}");
+        assert!(
+            refused
+                .to_string()
+                .contains("up to 16777215; continue in a new repo"),
+            "{refused}"
+        );
     }
-    assert_eq!((all(&blocks).await.len(), blocks.verify().await.unwrap().blocks), (2, 2));
+    assert_eq!(
+        (
+            all(&blocks).await.len(),
+            blocks.verify().await.unwrap().blocks
+        ),
+        (2, 2)
+    );
 }
 
 #[tokio::test]
 async fn a_segment_stored_as_a_block_is_not_read_as_records() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
-    blocks.put((0..20).map(|n| block(n, 500)).collect()).await.unwrap();
+    blocks
+        .put((0..20).map(|n| block(n, 500)).collect())
+        .await
+        .unwrap();
     let bytes = fs::read(dir.path().join("00000001.seg")).unwrap();
     let other = tempfile::tempdir().unwrap();
     let store = open(other.path());
     let inner = Block::new(Codec::Raw, Hash::Sha2_256, bytes).unwrap();
-    store.put(vec![NewBlock { block: inner, links: vec![] }, block(99, 50)]).await.unwrap();
+    store
+        .put(vec![
+            NewBlock {
+                block: inner,
+                links: vec![],
+            },
+            block(99, 50),
+        ])
+        .await
+        .unwrap();
     drop(store);
     fs::remove_file(other.path().join("00000001.idx")).unwrap();
     let path = other.path().join("00000001.seg");
@@ -376,7 +486,10 @@ async fn concurrent_puts_and_syncs() {
                     let cid = *new.block.cid();
                     blocks.put(vec![new.clone()]).await.unwrap();
                     blocks.sync().await.unwrap();
-                    assert_eq!(blocks.get(&cid).await.unwrap().as_ref(), Some(new.block.data()));
+                    assert_eq!(
+                        blocks.get(&cid).await.unwrap().as_ref(),
+                        Some(new.block.data())
+                    );
                 }
             };
             #[allow(clippy::disallowed_methods)]
@@ -416,7 +529,10 @@ async fn small_blocks_are_cached_until_they_are_removed() {
     let blocks = open(dir.path());
     let (small, large) = (block(3, 5_000), block(2, 100_000));
     let (one, two) = (*small.block.cid(), *large.block.cid());
-    blocks.put(vec![small.clone(), large.clone()]).await.unwrap();
+    blocks
+        .put(vec![small.clone(), large.clone()])
+        .await
+        .unwrap();
     for _ in 0..3 {
         assert_eq!(blocks.get(&one).await.unwrap().unwrap(), small.block.data());
         assert_eq!(blocks.get(&two).await.unwrap().unwrap(), large.block.data());
@@ -462,7 +578,10 @@ async fn a_failed_sync_fails_for_all_waiting_callers() {
         });
         assert!(matches!(failed, Err(StoreError::Io { .. })), "{failed:?}");
         let other = told.recv().unwrap();
-        assert!(matches!(other, Err(StoreError::Poisoned { .. })), "{other:?}");
+        assert!(
+            matches!(other, Err(StoreError::Poisoned { .. })),
+            "{other:?}"
+        );
     });
     assert!(blocks.sync().await.is_err());
 }
@@ -476,7 +595,8 @@ async fn a_truncated_segment_keeps_its_remaining_blocks() {
     drop(blocks);
     let path = dir.path().join("00000001.seg");
     let file = OpenOptions::new().write(true).open(&path).unwrap();
-    file.set_len(fs::metadata(&path).unwrap().len() - 300).unwrap();
+    file.set_len(fs::metadata(&path).unwrap().len() - 300)
+        .unwrap();
     let blocks = open(dir.path());
     assert_eq!((blocks.damage().len(), blocks.stat().blocks), (1, 2));
     blocks.put(many[3..].to_vec()).await.unwrap();
@@ -496,7 +616,8 @@ fn a_failed_put_does_not_fail_removals() {
     let core = std::sync::Arc::new(core);
     let run = |jobs: Vec<Job>| {
         let (sender, queue) = mpsc::channel(QUEUE);
-        jobs.into_iter().for_each(|job| assert!(sender.try_send(job).is_ok()));
+        jobs.into_iter()
+            .for_each(|job| assert!(sender.try_send(job).is_ok()));
         drop(sender);
         queue
     };
@@ -507,13 +628,21 @@ fn a_failed_put_does_not_fail_removals() {
     // Enough for two writes, the second of which needs a new segment.
     let many = (2..8).map(|n| block(n, 1 << 20)).collect();
     let (old, many) = (core.filter_missing(vec![old]), core.filter_missing(many));
-    let queue = run(vec![Job::Put(old, put), Job::Remove(vec![cid], remove), Job::Put(many, fail)]);
+    let queue = run(vec![
+        Job::Put(old, put),
+        Job::Remove(vec![cid], remove),
+        Job::Put(many, fail),
+    ]);
     fs::rename(&path, dir.path().join("away")).unwrap();
     Writer::new(std::sync::Arc::clone(&core), checkpoint).run(queue);
     assert!(was_put.try_recv().unwrap().is_ok());
     assert!(removed.try_recv().unwrap().is_ok());
     assert!(failed.try_recv().unwrap().is_err());
-    assert!(core.index().get(&core.index().key(&cid.hash().to_bytes())).is_none());
+    assert!(
+        core.index()
+            .get(&core.index().key(&cid.hash().to_bytes()))
+            .is_none()
+    );
 }
 
 #[tokio::test]

@@ -8,12 +8,17 @@ use crate::base::{Block, Hash};
 /// A DAG-PB block with this text and these links.
 fn node(text: &str, links: &[&NewBlock]) -> NewBlock {
     let block = Block::new(Codec::DagPb, Hash::Sha2_256, text.to_owned()).unwrap();
-    NewBlock { block, links: links.iter().map(|new| *new.block.cid()).collect() }
+    NewBlock {
+        block,
+        links: links.iter().map(|new| *new.block.cid()).collect(),
+    }
 }
 
 /// Puts blocks and makes them old.
 fn put_old(blocks: &Blocks, new: Vec<NewBlock>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
     runtime.block_on(blocks.put(new)).unwrap();
     drop(blocks.collect().unwrap());
 }
@@ -31,7 +36,10 @@ fn concurrent_markers_end_before_marks_are_cleared() {
     let blocks = open(dir.path());
     let leaves: Vec<NewBlock> = (0..200).map(|n| node(&n.to_string(), &[])).collect();
     let root = node("root", &leaves.iter().collect::<Vec<_>>());
-    put_old(&blocks, leaves.iter().cloned().chain([root.clone()]).collect());
+    put_old(
+        &blocks,
+        leaves.iter().cloned().chain([root.clone()]).collect(),
+    );
     let first = blocks.collect().unwrap();
     let mut marker = blocks.marker().unwrap();
     drop(first);
@@ -69,7 +77,10 @@ fn a_collection_does_not_rely_on_concurrent_markers() {
     assert_eq!(walk(&root, 1), MarkStep::More);
     assert!(matches!(walk(&broken, 9), MarkStep::Missing(_)));
     collection.marker().keep(broken.block.cid());
-    assert!(matches!(collection.marker().walk(9).unwrap(), MarkStep::Missing(_)));
+    assert!(matches!(
+        collection.marker().walk(9).unwrap(),
+        MarkStep::Missing(_)
+    ));
     // The next marker walks everything itself; later ones rely on its completed walk.
     assert_eq!(walk(&root, 2), MarkStep::More);
     assert_eq!(walk(&root, 9), MarkStep::End);

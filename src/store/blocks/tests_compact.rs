@@ -16,15 +16,25 @@ use super::{
 fn segments(dir: &Path) -> BTreeMap<PathBuf, u64> {
     let entries = fs::read_dir(dir).unwrap().map(|e| e.unwrap());
     let files = entries.map(|e| (e.path(), e.metadata().unwrap().len()));
-    files.filter(|(path, _)| path.extension().is_some_and(|e| e == "seg")).collect()
+    files
+        .filter(|(path, _)| path.extension().is_some_and(|e| e == "seg"))
+        .collect()
 }
 
 async fn same(blocks: &Blocks, model: &BTreeMap<u64, NewBlock>, what: &str) {
     assert_eq!(blocks.stat().blocks as usize, model.len(), "{what}");
     for (n, new) in model {
         let cid = new.block.cid();
-        assert_eq!(blocks.get(cid).await.unwrap().as_ref(), Some(new.block.data()), "{what}: block {n}");
-        assert_eq!(blocks.links(cid).await.unwrap().as_ref(), Some(&new.links), "{what}: block {n}");
+        assert_eq!(
+            blocks.get(cid).await.unwrap().as_ref(),
+            Some(new.block.data()),
+            "{what}: block {n}"
+        );
+        assert_eq!(
+            blocks.links(cid).await.unwrap().as_ref(),
+            Some(&new.links),
+            "{what}: block {n}"
+        );
     }
     let names = model.values().map(|b| b.block.cid().to_bytes()).collect();
     assert_eq!(all(blocks).await, names, "{what}");
@@ -39,18 +49,34 @@ async fn compaction_frees_the_space_of_removed_blocks() {
         blocks.put(some.to_vec()).await.unwrap();
     }
     let full = blocks.stat();
-    assert!(full.live_bytes > 400_000 && full.disk_bytes - full.live_bytes < 1000, "{full:?}");
+    assert!(
+        full.live_bytes > 400_000 && full.disk_bytes - full.live_bytes < 1000,
+        "{full:?}"
+    );
     assert_eq!(blocks.compact(1).await.unwrap(), Compacted::default());
-    let gone: Vec<Cid> = many.iter().filter(|n| n.links.len() != 3).map(|n| *n.block.cid()).collect();
+    let gone: Vec<Cid> = many
+        .iter()
+        .filter(|n| n.links.len() != 3)
+        .map(|n| *n.block.cid())
+        .collect();
     blocks.remove(gone).await.unwrap();
     assert!(blocks.stat().disk_bytes >= full.disk_bytes);
     let done = blocks.compact(20).await.unwrap();
     let stat = blocks.stat();
-    assert!(done.segments.len() >= 6 && done.removed_bytes > done.moved_bytes, "{done:?}");
-    assert!(stat.disk_bytes < full.disk_bytes / 3 && stat.disk_bytes - stat.live_bytes < 2000, "{stat:?}");
+    assert!(
+        done.segments.len() >= 6 && done.removed_bytes > done.moved_bytes,
+        "{done:?}"
+    );
+    assert!(
+        stat.disk_bytes < full.disk_bytes / 3 && stat.disk_bytes - stat.live_bytes < 2000,
+        "{stat:?}"
+    );
     // The file system agrees.
     assert_eq!(segments(dir.path()).values().sum::<u64>(), stat.disk_bytes);
-    let left: BTreeMap<u64, NewBlock> = (0..400).filter(|n| n % 4 == 3).map(|n| (n, block(n, 1000))).collect();
+    let left: BTreeMap<u64, NewBlock> = (0..400)
+        .filter(|n| n % 4 == 3)
+        .map(|n| (n, block(n, 1000)))
+        .collect();
     same(&blocks, &left, "compacted").await;
     drop(blocks);
     let blocks = open(dir.path());
@@ -66,14 +92,20 @@ async fn segments_that_are_half_garbage_are_compacted_in_the_background() {
         blocks.put(vec![block(n, 1000)]).await.unwrap();
     }
     let before = blocks.stat().disk_bytes;
-    blocks.remove((0..120).map(|n| *block(n, 1000).block.cid()).collect()).await.unwrap();
+    blocks
+        .remove((0..120).map(|n| *block(n, 1000).block.cid()).collect())
+        .await
+        .unwrap();
     blocks.tidy();
     // Requests are handled in order, so this one waits for the background compaction.
     let done = blocks.compact(100).await.unwrap();
     assert!(done.segments.is_empty());
     assert!(blocks.stat().disk_bytes < before * 2 / 3);
     // Garbage left at the end is compacted at the next start.
-    blocks.remove((120..170).map(|n| *block(n, 1000).block.cid()).collect()).await.unwrap();
+    blocks
+        .remove((120..170).map(|n| *block(n, 1000).block.cid()).collect())
+        .await
+        .unwrap();
     let before = blocks.stat().disk_bytes;
     drop(blocks);
     let blocks = open(dir.path());
@@ -92,13 +124,19 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
     }
     let first = *block(5, 1000).block.cid();
     blocks.remove(vec![first]).await.unwrap();
-    blocks.remove((80..240).map(|n| *block(n, 1000).block.cid()).collect()).await.unwrap();
+    blocks
+        .remove((80..240).map(|n| *block(n, 1000).block.cid()).collect())
+        .await
+        .unwrap();
     blocks.compact(40).await.unwrap();
     assert!(segments(dir.path()).len() <= 3);
     assert!(dir.path().join("00000001.seg").exists());
     drop(blocks);
     let blocks = open(dir.path());
-    assert!(!blocks.has(&first).await.unwrap(), "a removed block is back");
+    assert!(
+        !blocks.has(&first).await.unwrap(),
+        "a removed block is back"
+    );
     assert_eq!(blocks.stat().blocks, 79);
     // Without the old record its tombstone is not needed.
     while !blocks.compact(1).await.unwrap().segments.is_empty() {}
@@ -111,11 +149,20 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
 
 /// State after a crash during a compaction that removed the segments `order`: copies partly or fully written beside the
 /// old files, or some of the old files removed. `links` has the old files as they were when they were removed.
-fn crashed(random: &mut Random, before: &Path, links: &Path, after: &Path, order: &[u32]) -> tempfile::TempDir {
+fn crashed(
+    random: &mut Random,
+    before: &Path,
+    links: &Path,
+    after: &Path,
+    order: &[u32],
+) -> tempfile::TempDir {
     let image = copy(after);
     let path = |dir: &Path, segment: u32| core::segment_path(dir, segment);
     // Segments created and compacted again in the same run were not copied.
-    let first = order.iter().rposition(|n| !path(before, *n).exists()).map_or(0, |at| at + 1);
+    let first = order
+        .iter()
+        .rposition(|n| !path(before, *n).exists())
+        .map_or(0, |at| at + 1);
     let gone = first + random.below((order.len() - first) as u64 + 1) as usize;
     for &segment in &order[gone..] {
         fs::copy(path(links, segment), path(image.path(), segment)).unwrap();
@@ -128,13 +175,17 @@ fn crashed(random: &mut Random, before: &Path, links: &Path, after: &Path, order
     // If no file was removed, the last copies may be missing; everything before the compaction was synced.
     let last = segments(image.path()).keys().next_back().unwrap().clone();
     let len = fs::metadata(&last).unwrap().len();
-    let floor = old.get(&before.join(name(&last))).copied().unwrap_or(record::HEAD_BYTES as u64);
+    let floor = old
+        .get(&before.join(name(&last)))
+        .copied()
+        .unwrap_or(record::HEAD_BYTES as u64);
     let at = floor + random.below(len - floor + 1);
     let file = OpenOptions::new().write(true).open(&last).unwrap();
     if random.below(2) == 0 {
         file.set_len(at).unwrap();
     } else {
-        file.write_all_at(&vec![0; (len - at) as usize], at).unwrap();
+        file.write_all_at(&vec![0; (len - at) as usize], at)
+            .unwrap();
     }
     image
 }
@@ -171,7 +222,13 @@ async fn interrupted_compaction_loses_no_blocks() {
             let after = copy(dir.path());
             same(&blocks, &model, "while open").await;
             for _ in 0..3 {
-                let image = crashed(&mut random, before.path(), links.path(), after.path(), &done.segments);
+                let image = crashed(
+                    &mut random,
+                    before.path(),
+                    links.path(),
+                    after.path(),
+                    &done.segments,
+                );
                 let opened = open(image.path());
                 let what = format!("round {round}, {done:?}");
                 same(&opened, &model, &what).await;
@@ -196,7 +253,10 @@ async fn interrupted_compaction_loses_no_blocks() {
 async fn reads_and_writes_continue_during_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
-    let stay: Vec<NewBlock> = (0..300).filter(|n| n % 3 == 0).map(|n| block(n, 900)).collect();
+    let stay: Vec<NewBlock> = (0..300)
+        .filter(|n| n % 3 == 0)
+        .map(|n| block(n, 900))
+        .collect();
     for n in 0..300 {
         blocks.put(vec![block(n, 900)]).await.unwrap();
     }
@@ -207,7 +267,10 @@ async fn reads_and_writes_continue_during_compaction() {
             let mut reads = 0;
             while !*stopped.borrow() || reads < 300 {
                 let new = &stay[(reads + seed) % stay.len()];
-                assert_eq!(blocks.get(new.block.cid()).await.unwrap().as_ref(), Some(new.block.data()));
+                assert_eq!(
+                    blocks.get(new.block.cid()).await.unwrap().as_ref(),
+                    Some(new.block.data())
+                );
                 reads += 1;
             }
         }
@@ -218,22 +281,42 @@ async fn reads_and_writes_continue_during_compaction() {
             let mut lists = 0;
             while !*stopped.borrow() || lists < 3 {
                 let found = all(&blocks).await;
-                let missing = stay.iter().filter(|n| !found.contains(&n.block.cid().to_bytes())).count();
+                let missing = stay
+                    .iter()
+                    .filter(|n| !found.contains(&n.block.cid().to_bytes()))
+                    .count();
                 assert_eq!(missing, 0, "blocks that are moved stay listed");
                 lists += 1;
             }
         }
     };
     #[allow(clippy::disallowed_methods)]
-    let running = [tokio::spawn(reader(0)), tokio::spawn(reader(50)), tokio::spawn(lister)];
+    let running = [
+        tokio::spawn(reader(0)),
+        tokio::spawn(reader(50)),
+        tokio::spawn(lister),
+    ];
     for round in 0..10u64 {
         let extra = 1000 + round * 100;
-        blocks.remove((0..300).filter(|n| n % 3 != 0).map(|n| *block(n, 900).block.cid()).collect()).await.unwrap();
-        let (compacted, put) =
-            tokio::join!(blocks.compact(1), blocks.put((extra..extra + 50).map(|n| block(n, 900)).collect()));
+        blocks
+            .remove(
+                (0..300)
+                    .filter(|n| n % 3 != 0)
+                    .map(|n| *block(n, 900).block.cid())
+                    .collect(),
+            )
+            .await
+            .unwrap();
+        let (compacted, put) = tokio::join!(
+            blocks.compact(1),
+            blocks.put((extra..extra + 50).map(|n| block(n, 900)).collect())
+        );
         assert!(!compacted.unwrap().segments.is_empty());
         put.unwrap();
-        blocks.put((0..300).map(|n| block(n, 900)).collect()).await.unwrap();
+        blocks
+            .put((0..300).map(|n| block(n, 900)).collect())
+            .await
+            .unwrap();
     }
     stop.send(true).unwrap();
     for task in running {
@@ -250,13 +333,22 @@ async fn a_store_that_cannot_sync_keeps_its_segments() {
     for n in 0..200 {
         blocks.put(vec![block(n, 1000)]).await.unwrap();
     }
-    blocks.remove((0..150).map(|n| *block(n, 1000).block.cid()).collect()).await.unwrap();
+    blocks
+        .remove((0..150).map(|n| *block(n, 1000).block.cid()).collect())
+        .await
+        .unwrap();
     let before = segments(dir.path());
     blocks.inner.core.poison(&"the disk said no");
     let refused = blocks.compact(1).await.unwrap_err();
     assert!(matches!(refused, StoreError::Poisoned { .. }), "{refused}");
     assert_eq!(segments(dir.path()), before);
-    assert!(blocks.get(block(180, 1000).block.cid()).await.unwrap().is_some());
+    assert!(
+        blocks
+            .get(block(180, 1000).block.cid())
+            .await
+            .unwrap()
+            .is_some()
+    );
     drop(blocks);
     let blocks = open(dir.path());
     let done = blocks.compact(1).await.unwrap();
@@ -272,13 +364,25 @@ async fn compaction_drops_only_damaged_blocks() {
         blocks.put(vec![block(n, 900)]).await.unwrap();
     }
     blocks.sync().await.unwrap();
-    let (bytes, head) = (fs::read(dir.path().join("00000001.seg")).unwrap(), block(40, 900).block.data()[..9].to_vec());
+    let (bytes, head) = (
+        fs::read(dir.path().join("00000001.seg")).unwrap(),
+        block(40, 900).block.data()[..9].to_vec(),
+    );
     let at = bytes.windows(9).position(|w| w == head).unwrap() as u64;
-    let file = OpenOptions::new().write(true).open(dir.path().join("00000001.seg")).unwrap();
+    let file = OpenOptions::new()
+        .write(true)
+        .open(dir.path().join("00000001.seg"))
+        .unwrap();
     file.write_all_at(&[0xff], at + 500).unwrap();
-    blocks.remove((0..30).map(|n| *block(n, 900).block.cid()).collect()).await.unwrap();
+    blocks
+        .remove((0..30).map(|n| *block(n, 900).block.cid()).collect())
+        .await
+        .unwrap();
     assert_eq!(blocks.compact(1).await.unwrap().segments, [1]);
-    let left: BTreeMap<u64, NewBlock> = (30..60).filter(|n| *n != 40).map(|n| (n, block(n, 900))).collect();
+    let left: BTreeMap<u64, NewBlock> = (30..60)
+        .filter(|n| *n != 40)
+        .map(|n| (n, block(n, 900)))
+        .collect();
     same(&blocks, &left, "all but the damaged one").await;
     assert!(!blocks.has(block(40, 900).block.cid()).await.unwrap());
 }
@@ -293,8 +397,16 @@ async fn a_segment_is_removed_only_after_all_copies_are_durable() {
     let core = &blocks.inner.core;
     let hash = new.block.cid().hash().to_bytes();
     let (found, from) = core.read(&hash, true).await.unwrap().unwrap();
-    let moved = MovedRecord::Block { hash, from, meta: found.meta.to_vec(), data: found.data.clone() };
-    blocks.job(|reply| Job::Move(vec![moved], reply)).await.unwrap();
+    let moved = MovedRecord::Block {
+        hash,
+        from,
+        meta: found.meta.to_vec(),
+        data: found.data.clone(),
+    };
+    blocks
+        .job(|reply| Job::Move(vec![moved], reply))
+        .await
+        .unwrap();
     assert!(!core.is_synced());
     assert_eq!(blocks.compact(1).await.unwrap().segments, [1]);
     assert!(core.is_synced());

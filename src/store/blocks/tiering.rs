@@ -82,11 +82,19 @@ impl Tiering {
     /// The time of a block's last read; 0 without a recent one.
     pub(super) fn last_reads(&self) -> impl Fn(&BlockKey) -> u32 {
         let oldest = (time::since_boot().as_secs() as u32).saturating_sub(WARM_SECONDS);
-        move |key| self.read_slot(key).map(|slot| slot.load(Relaxed)).filter(|at| *at >= oldest).unwrap_or(0)
+        move |key| {
+            self.read_slot(key)
+                .map(|slot| slot.load(Relaxed))
+                .filter(|at| *at >= oldest)
+                .unwrap_or(0)
+        }
     }
 
     fn has_archive(&self) -> bool {
-        self.archive.read().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.archive
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .is_some()
     }
 }
 
@@ -94,7 +102,11 @@ impl Core {
     /// The size at which a new segment is started.
     pub(super) fn segment_limit(&self) -> u64 {
         let share = self.limit.load(Relaxed) / MIN_SEGMENTS;
-        self.segment_bytes.min(if self.tiering.has_archive() { share } else { share.max(MIN_SEGMENT_BYTES) })
+        self.segment_bytes.min(if self.tiering.has_archive() {
+            share
+        } else {
+            share.max(MIN_SEGMENT_BYTES)
+        })
     }
 }
 
@@ -106,13 +118,24 @@ impl Blocks {
     /// With an archive, a task has to answer [`Blocks::pressure`].
     pub(crate) fn set_archive(&self, archive: Option<Weak<dyn Archive>>) {
         if archive.is_some() {
-            self.tiering().reads.get_or_init(|| (0..READ_SLOTS).map(|_| AtomicU32::new(0)).collect());
+            self.tiering()
+                .reads
+                .get_or_init(|| (0..READ_SLOTS).map(|_| AtomicU32::new(0)).collect());
         }
-        *self.tiering().archive.write().unwrap_or_else(PoisonError::into_inner) = archive;
+        *self
+            .tiering()
+            .archive
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = archive;
     }
 
     pub(crate) fn archive(&self) -> Option<Arc<dyn Archive>> {
-        self.tiering().archive.read().unwrap_or_else(PoisonError::into_inner).as_ref()?.upgrade()
+        self.tiering()
+            .archive
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .as_ref()?
+            .upgrade()
     }
 
     pub(crate) fn has_archive(&self) -> bool {
@@ -157,8 +180,17 @@ impl Blocks {
     }
 
     pub(crate) fn hits(&self) -> Hits {
-        let Tiering { disk_hits, archive_hits, fetched, .. } = self.tiering();
-        Hits { disk: disk_hits.load(Relaxed), archive: archive_hits.load(Relaxed), network: fetched.load(Relaxed) }
+        let Tiering {
+            disk_hits,
+            archive_hits,
+            fetched,
+            ..
+        } = self.tiering();
+        Hits {
+            disk: disk_hits.load(Relaxed),
+            archive: archive_hits.load(Relaxed),
+            network: fetched.load(Relaxed),
+        }
     }
 
     /// Waits until a put passes the watermark. Returns the bytes of the largest put that waits for [`Blocks::relieve`],
@@ -185,7 +217,9 @@ impl Blocks {
                 }
                 self.tiering().wanted.fetch_max(more.max(1), Relaxed);
                 self.tiering().pressure.notify_one();
-                let _ = tokio::time::timeout(SPACE_TIMEOUT, reports.changed()).await.map_err(|_| full)?;
+                let _ = tokio::time::timeout(SPACE_TIMEOUT, reports.changed())
+                    .await
+                    .map_err(|_| full)?;
                 last = reports.borrow_and_update().clone();
             }
             Ok(())

@@ -32,33 +32,60 @@ const HEADS_BYTES: usize = 8 << 10;
 const LOOK_FACTOR: usize = 8;
 
 /// One page of a listing; blocks.
-pub(super) fn list(core: &Core, from: Cursor, limit: usize) -> io::Result<(Vec<Cid>, Option<Cursor>)> {
+pub(super) fn list(
+    core: &Core,
+    from: Cursor,
+    limit: usize,
+) -> io::Result<(Vec<Cid>, Option<Cursor>)> {
     let mut out = Vec::new();
     let mut looks = limit.max(1).saturating_mul(LOOK_FACTOR);
     // Looked up one at a time: blocks that compaction moves meanwhile are found in later segments.
-    let next = |from: u32| core.index().segments.range(from..).next().map(|(n, info)| (*n, *info));
+    let next = |from: u32| {
+        core.index()
+            .segments
+            .range(from..)
+            .next()
+            .map(|(n, info)| (*n, *info))
+    };
     let mut at_segment = from.segment;
     while let Some((segment, info)) = next(at_segment) {
         at_segment = segment + 1;
-        let Some(file) = core.file(segment)? else { continue };
+        let Some(file) = core.file(segment)? else {
+            continue;
+        };
         let mut window = Window::new(&file, HEADS_BYTES);
-        let mut at = if segment == from.segment { from.offset.max(HEAD_BYTES as u32) } else { HEAD_BYTES as u32 };
+        let mut at = if segment == from.segment {
+            from.offset.max(HEAD_BYTES as u32)
+        } else {
+            HEAD_BYTES as u32
+        };
         while u64::from(at) < info.len {
             if out.len() >= limit.max(1) || looks == 0 {
-                return Ok((out, Some(Cursor { segment, offset: at })));
+                return Ok((
+                    out,
+                    Some(Cursor {
+                        segment,
+                        offset: at,
+                    }),
+                ));
             }
             looks -= 1;
             let head = RecordHead::decode(window.get(u64::from(at), RECORD_BYTES)?);
             let head = match head {
                 Some(head) => {
                     let bytes = window.get(u64::from(at), RECORD_BYTES + head.meta_len as usize)?;
-                    head.head_valid(bytes, info.salt).then_some((head, &bytes[RECORD_BYTES..]))
+                    head.head_valid(bytes, info.salt)
+                        .then_some((head, &bytes[RECORD_BYTES..]))
                 }
                 None => None,
             };
             let Some((head, meta)) = head else {
                 // Damage: the index knows which block is affected, and where the next one begins.
-                let hurt = core.index().in_segment(segment).into_iter().find(|(_, location)| location.offset == at);
+                let hurt = core
+                    .index()
+                    .in_segment(segment)
+                    .into_iter()
+                    .find(|(_, location)| location.offset == at);
                 if let Some((key, location)) = hurt {
                     let reason = "the record's head does not match its checksum";
                     // A failed read may succeed later.
@@ -92,14 +119,25 @@ const CHUNK: usize = 256;
 const HASHED_BYTES: usize = 1 << 20;
 
 /// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`; blocks.
-pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken) -> io::Result<VerifyReport> {
-    let mut report = VerifyReport { damaged: core.damage_left(), ..VerifyReport::default() };
+pub(super) fn verify(
+    core: &Core,
+    counted: &AtomicU64,
+    stop: &CancellationToken,
+) -> io::Result<VerifyReport> {
+    let mut report = VerifyReport {
+        damaged: core.damage_left(),
+        ..VerifyReport::default()
+    };
     // Reads and earlier runs have dropped these from the index.
     let is_absent = |cid: Cid| {
         let index = core.index();
         index.get(&index.key(&cid.hash().to_bytes())).is_none()
     };
-    report.damaged.extend(lost(core).into_iter().filter(|damage| damage.cid.is_some_and(is_absent)));
+    report.damaged.extend(
+        lost(core)
+            .into_iter()
+            .filter(|damage| damage.cid.is_some_and(is_absent)),
+    );
     let all = core.index().sorted();
     let (chunks, next) = (all.chunks(CHUNK).collect::<Vec<_>>(), AtomicUsize::new(0));
     let work = || -> io::Result<VerifyReport> {
@@ -115,11 +153,15 @@ pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken)
         }
         Ok(own)
     };
-    let threads = thread::available_parallelism().map_or(1, usize::from).min(chunks.len().max(1));
+    let threads = thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(chunks.len().max(1));
     let parts: Vec<io::Result<VerifyReport>> = thread::scope(|scope| {
         let started: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         let joined = started.into_iter().map(|thread| thread.join());
-        joined.map(|part| part.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+        joined
+            .map(|part| part.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            .collect()
     });
     for part in parts {
         let part = part?;
@@ -132,13 +174,21 @@ pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken)
             damage.cid = named_by_checkpoint(core, damage);
         }
     }
-    report.damaged.sort_by_key(|damage| (damage.segment, damage.offset));
-    report.damaged.dedup_by_key(|damage| (damage.segment, damage.offset));
+    report
+        .damaged
+        .sort_by_key(|damage| (damage.segment, damage.offset));
+    report
+        .damaged
+        .dedup_by_key(|damage| (damage.segment, damage.offset));
     Ok(report)
 }
 
 /// Hashes blocks of one segment, in file order.
-fn verify_part(core: &Core, part: &[(BlockKey, Location)], report: &mut VerifyReport) -> io::Result<()> {
+fn verify_part(
+    core: &Core,
+    part: &[(BlockKey, Location)],
+    report: &mut VerifyReport,
+) -> io::Result<()> {
     let segment = part.first().map_or(0, |(_, location)| location.segment);
     let info = core.index().segments.get(&segment).copied();
     let file = core.file(segment)?;
@@ -149,9 +199,15 @@ fn verify_part(core: &Core, part: &[(BlockKey, Location)], report: &mut VerifyRe
             found.is_some_and(|found| found.verify().is_ok())
         };
         // After a failure the block is read alone, so that a bad sector affects only its own blocks.
-        let bytes =
-            window.as_mut().and_then(|window| window.get(u64::from(location.offset), location.total() as usize).ok());
-        if bytes.zip(info).is_some_and(|(bytes, info)| fine(bytes, info)) {
+        let bytes = window.as_mut().and_then(|window| {
+            window
+                .get(u64::from(location.offset), location.total() as usize)
+                .ok()
+        });
+        if bytes
+            .zip(info)
+            .is_some_and(|(bytes, info)| fine(bytes, info))
+        {
             report.blocks += 1;
             report.bytes += u64::from(location.local_size());
         } else {
@@ -182,7 +238,12 @@ pub(super) fn verify_one(
             Some(now) if now == location => {
                 let hash = cid.map(|cid| cid.hash().to_bytes()).unwrap_or_default();
                 core.drop_damaged(&key, location, &hash, &reason);
-                report.damaged.push(Damage::new(location.segment, u64::from(location.offset), cid, &reason));
+                report.damaged.push(Damage::new(
+                    location.segment,
+                    u64::from(location.offset),
+                    cid,
+                    &reason,
+                ));
                 return Ok(());
             }
             Some(now) => location = now,
@@ -194,7 +255,13 @@ pub(super) fn verify_one(
 /// Blocks lost to damage, found at or after the opening, with CIDs where these are known; blocks.
 pub(super) fn lost(core: &Core) -> Vec<Damage> {
     let mut all = core.damage_left();
-    all.extend(core.later_damage.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
+    all.extend(
+        core.later_damage
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .cloned(),
+    );
     let mut loaded: Option<(u32, HashMap<u64, Cid>)> = None;
     all.sort_by_key(|damage| damage.segment);
     for damage in all.iter_mut().filter(|damage| damage.cid.is_none()) {
@@ -211,10 +278,16 @@ pub(super) fn lost(core: &Core) -> Vec<Damage> {
 /// CIDs of a segment's blocks by offset, from its checkpoint. They are raw, because it holds multihashes only.
 fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, segment), None);
-    let puts = loaded.found.iter().filter(|found| found.kind == RecordKind::Put);
+    let puts = loaded
+        .found
+        .iter()
+        .filter(|found| found.kind == RecordKind::Put);
     let named = puts.filter_map(|found| {
         let hash = Multihash::from_bytes(&found.hash).ok()?;
-        Some((u64::from(found.offset), Cid::new_v1(Codec::Raw.code(), hash)))
+        Some((
+            u64::from(found.offset),
+            Cid::new_v1(Codec::Raw.code(), hash),
+        ))
     });
     named.collect()
 }
@@ -222,24 +295,35 @@ fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
 /// The CID of the damaged block according to the checkpoint. It is raw, because the checkpoint holds multihashes only.
 fn named_by_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, damage.segment), None);
-    let found =
-        loaded.found.iter().find(|found| u64::from(found.offset) == damage.offset && found.kind == RecordKind::Put)?;
+    let found = loaded
+        .found
+        .iter()
+        .find(|found| u64::from(found.offset) == damage.offset && found.kind == RecordKind::Put)?;
     let hash = Multihash::from_bytes(&found.hash).ok()?;
     Some(Cid::new_v1(Codec::Raw.code(), hash))
 }
 
 /// Checks heads and checkpoints of all segments, and rewrites damaged or incomplete ones; blocks. The checkpoint of the
 /// active segment belongs to the writing thread.
-pub(super) fn check_checkpoints(core: &Core) -> io::Result<Vec<(PathBuf, u64, &'static str, bool)>> {
+pub(super) fn check_checkpoints(
+    core: &Core,
+) -> io::Result<Vec<(PathBuf, u64, &'static str, bool)>> {
     let mut out = Vec::new();
     let (active, segments) = (core.active().segment, core.index().segments.clone());
     for (segment, info) in segments {
-        let Some(file) = core.file(segment)? else { continue };
+        let Some(file) = core.file(segment)? else {
+            continue;
+        };
         let mut window = Window::new(&file, HEAD_BYTES);
         let salt = record::decode_head(window.get(0, HEAD_BYTES)?);
         if window.has_unreadable() {
             core.retain_unreadable(segment);
-            out.push((segment_path(&core.dir, segment), 0, "the disk cannot read the segment's head", false));
+            out.push((
+                segment_path(&core.dir, segment),
+                0,
+                "the disk cannot read the segment's head",
+                false,
+            ));
         } else if salt != Some(info.salt) {
             let path = segment_path(&core.dir, segment);
             let mended = OpenOptions::new().write(true).open(&path).and_then(|file| {
@@ -255,7 +339,8 @@ pub(super) fn check_checkpoints(core: &Core) -> io::Result<Vec<(PathBuf, u64, &'
             continue;
         }
         let walk = scan::scan_segment(&file, segment, info.salt, HEAD_BYTES as u64)?;
-        let mended = !walk.unreadable && checkpoint::rewrite(&path, info.salt, &walk.found, walk.end).is_ok();
+        let mended = !walk.unreadable
+            && checkpoint::rewrite(&path, info.salt, &walk.found, walk.end).is_ok();
         // An incomplete checkpoint after a crash is no fault.
         if !whole || loaded.end == 0 {
             out.push((path, loaded.end, "the checkpoint is corrupt", mended));
@@ -284,7 +369,9 @@ fn check(core: &Core, location: Location) -> io::Result<Result<(), (Option<Cid>,
             Err(e) => Err((Some(found.cid), e.to_string())),
         },
         Err(reason) => {
-            let cid = record::check(&bytes, info.salt, false).ok().map(|found| found.cid);
+            let cid = record::check(&bytes, info.salt, false)
+                .ok()
+                .map(|found| found.cid);
             Err((cid, reason.to_owned()))
         }
     })

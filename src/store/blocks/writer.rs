@@ -82,9 +82,20 @@ pub(super) struct KeyedBlock {
 /// A record copied by compaction, or one that moves a block to or from the archive.
 pub(super) enum MovedRecord {
     /// A block located at `from`.
-    Block { hash: Vec<u8>, from: Location, meta: Vec<u8>, data: Bytes },
+    Block {
+        hash: Vec<u8>,
+        from: Location,
+        meta: Vec<u8>,
+        data: Bytes,
+    },
     /// The stub or the data of a block. It is written if the block is stored, or with `is_new` if it is not.
-    Other { cid: Box<Cid>, meta: Vec<u8>, data: Bytes, data_len: u32, is_new: bool },
+    Other {
+        cid: Box<Cid>,
+        meta: Vec<u8>,
+        data: Bytes,
+        data_len: u32,
+        is_new: bool,
+    },
     /// The tombstone of a block that an older segment may still hold.
     Tombstone { hash: Vec<u8> },
 }
@@ -94,7 +105,10 @@ fn sync(core: &Core) -> Result<(), StoreError> {
     sync_by(core, open::sync_file)
 }
 
-pub(super) fn sync_by(core: &Core, sync_file: impl FnOnce(&File) -> io::Result<()>) -> Result<(), StoreError> {
+pub(super) fn sync_by(
+    core: &Core,
+    sync_file: impl FnOnce(&File) -> io::Result<()>,
+) -> Result<(), StoreError> {
     let asked = core.written.load(Ordering::Acquire);
     let _guard = core.syncing.lock().unwrap_or_else(PoisonError::into_inner);
     core.healthy()?;
@@ -113,14 +127,26 @@ pub(super) fn sync_by(core: &Core, sync_file: impl FnOnce(&File) -> io::Result<(
         return Err(StoreError::io("syncing the block store")(e));
     }
     core.synced.fetch_max(target, Ordering::AcqRel);
-    let mut at = core.synced_at.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut at = core
+        .synced_at
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     *at = (*at).max((segment, end));
     Ok(())
 }
 
 /// The syncing thread: all waiting callers share one sync.
-pub(super) fn run_syncer(core: &Core, mut waiting: mpsc::Receiver<Reply>, jobs: &mpsc::Sender<Job>) {
-    let synced = || *core.synced_at.lock().unwrap_or_else(PoisonError::into_inner);
+pub(super) fn run_syncer(
+    core: &Core,
+    mut waiting: mpsc::Receiver<Reply>,
+    jobs: &mpsc::Sender<Job>,
+) {
+    let synced = || {
+        *core
+            .synced_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    };
     let (mut in_segment, mut covered) = synced();
     while let Some(first) = waiting.blocking_recv() {
         let mut all = vec![first];
@@ -131,7 +157,11 @@ pub(super) fn run_syncer(core: &Core, mut waiting: mpsc::Receiver<Reply>, jobs: 
         let (segment, end) = synced();
         let before = if segment == in_segment { covered } else { 0 };
         // If the queue is full, the next sync retries.
-        if end >= before + UNCOVERED_BYTES && jobs.try_send(Job::UpdateCheckpoint(oneshot::channel().0)).is_ok() {
+        if end >= before + UNCOVERED_BYTES
+            && jobs
+                .try_send(Job::UpdateCheckpoint(oneshot::channel().0))
+                .is_ok()
+        {
             (in_segment, covered) = (segment, end);
         }
         for reply in all {
@@ -179,7 +209,11 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(core: Arc<Core>, checkpoint: Checkpoint) -> Self {
         let segment = core.active().segment;
-        let salt = core.index().segments.get(&segment).map_or(0, |info| info.salt);
+        let salt = core
+            .index()
+            .segments
+            .get(&segment)
+            .map_or(0, |info| info.salt);
         Writer {
             core,
             checkpoint,
@@ -199,7 +233,8 @@ impl Writer {
         while let Some(first) = left.take().or_else(|| jobs.blocking_recv()) {
             let mut replies = Vec::new();
             let kind = mem::discriminant(&first);
-            let fetched_from = matches!(first, Job::Fetched(..)).then(|| self.core.written.load(Ordering::Acquire));
+            let fetched_from = matches!(first, Job::Fetched(..))
+                .then(|| self.core.written.load(Ordering::Acquire));
             let mut next = Some(first);
             let mut result = Ok(());
             while let Some(job) = next {
@@ -212,7 +247,9 @@ impl Writer {
                     Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => {
                         (self.put(blocks, SpaceUse::Blocks), reply, false)
                     }
-                    Job::Replacement(blocks, reply) => (self.put(blocks, SpaceUse::Removal), reply, false),
+                    Job::Replacement(blocks, reply) => {
+                        (self.put(blocks, SpaceUse::Removal), reply, false)
+                    }
                     Job::Remove(cids, reply) => {
                         self.core.removing.fetch_add(1, Ordering::AcqRel);
                         (self.remove(&cids), reply, false)
@@ -249,11 +286,18 @@ impl Writer {
             }
             self.clear();
             if result.is_err()
-                && self.core.removing.load(Ordering::Acquire) != self.core.removed.load(Ordering::Acquire)
+                && self.core.removing.load(Ordering::Acquire)
+                    != self.core.removed.load(Ordering::Acquire)
             {
-                self.core.tiering.lacks_tombstones.store(true, Ordering::Release);
+                self.core
+                    .tiering
+                    .lacks_tombstones
+                    .store(true, Ordering::Release);
             }
-            self.core.removed.store(self.core.removing.load(Ordering::Acquire), Ordering::Release);
+            self.core.removed.store(
+                self.core.removing.load(Ordering::Acquire),
+                Ordering::Release,
+            );
             for reply in replies {
                 let _ = reply.send(duplicate(&result));
             }
@@ -267,7 +311,10 @@ impl Writer {
     }
 
     fn downloaded(&mut self, bytes: u64) {
-        let running = self.download.take().filter(|(_, last)| last.elapsed() < DOWNLOAD_PAUSE);
+        let running = self
+            .download
+            .take()
+            .filter(|(_, last)| last.elapsed() < DOWNLOAD_PAUSE);
         let mut download = running.map(|(download, _)| download).unwrap_or_default();
         let (file, end) = {
             let active = self.core.active();
@@ -278,16 +325,29 @@ impl Writer {
     }
 
     fn present(&self, key: &BlockKey) -> bool {
-        self.overlay.get(key).copied().unwrap_or_else(|| self.core.index().get(key).is_some())
+        self.overlay
+            .get(key)
+            .copied()
+            .unwrap_or_else(|| self.core.index().get(key).is_some())
     }
 
     /// Gathers records of blocks that are not stored.
     fn put(&mut self, blocks: Vec<KeyedBlock>, usage: SpaceUse) -> Result<(), StoreError> {
         self.core.healthy()?;
-        for KeyedBlock { key, hash, new: NewBlock { block, links } } in blocks {
+        for KeyedBlock {
+            key,
+            hash,
+            new: NewBlock { block, links },
+        } in blocks
+        {
             let cid = *block.cid();
             // Another job may have put it meanwhile.
-            if self.overlay.get(&key).copied().unwrap_or_else(|| self.core.claim(&key).is_some()) {
+            if self
+                .overlay
+                .get(&key)
+                .copied()
+                .unwrap_or_else(|| self.core.claim(&key).is_some())
+            {
                 continue;
             }
             if self.bytes >= GROUP_BYTES {
@@ -295,13 +355,19 @@ impl Writer {
             }
             self.rotate_if_full(block.data().len())?;
             let data = block.into_data();
-            let meta_len = record::push_put(&mut self.scratch, self.salt, &cid, &links, &data).ok_or_else(|| {
-                StoreError::Invalid {
+            let meta_len = record::push_put(&mut self.scratch, self.salt, &cid, &links, &data)
+                .ok_or_else(|| StoreError::Invalid {
                     what: format!("the {} links of {cid}", links.len()),
                     reason: format!("the limit is {} bytes", record::MAX_META_BYTES),
-                }
-            })?;
-            self.gather(Cause::New(cid, usage), key, hash, meta_len, data.len() as u32, data);
+                })?;
+            self.gather(
+                Cause::New(cid, usage),
+                key,
+                hash,
+                meta_len,
+                data.len() as u32,
+                data,
+            );
         }
         Ok(())
     }
@@ -314,27 +380,49 @@ impl Writer {
                 self.write()?;
             }
             match record {
-                MovedRecord::Block { hash, from, meta, data } => {
+                MovedRecord::Block {
+                    hash,
+                    from,
+                    meta,
+                    data,
+                } => {
                     let key = self.core.index().key(&hash);
-                    if self.overlay.contains_key(&key) || self.core.index().get(&key) != Some(from) {
+                    if self.overlay.contains_key(&key) || self.core.index().get(&key) != Some(from)
+                    {
                         continue;
                     }
                     self.rotate_if_full(data.len())?;
                     // The meta part was within its limit when it was first written.
-                    let meta_len = record::push_copy(&mut self.scratch, self.salt, &meta, &data, from.data_len)
-                        .unwrap_or(from.meta_len);
+                    let meta_len = record::push_copy(
+                        &mut self.scratch,
+                        self.salt,
+                        &meta,
+                        &data,
+                        from.data_len,
+                    )
+                    .unwrap_or(from.meta_len);
                     self.gather(Cause::Moved(from), key, hash, meta_len, from.data_len, data);
                 }
-                MovedRecord::Other { cid, meta, data, data_len, is_new } => {
+                MovedRecord::Other {
+                    cid,
+                    meta,
+                    data,
+                    data_len,
+                    is_new,
+                } => {
                     let hash = cid.hash().to_bytes();
                     let key = self.core.index().key(&hash);
                     let cause = match is_new {
-                        true if self.core.claim(&key).is_none() => Cause::New(*cid, SpaceUse::Blocks),
+                        true if self.core.claim(&key).is_none() => {
+                            Cause::New(*cid, SpaceUse::Blocks)
+                        }
                         false if self.present(&key) => Cause::Replaced,
                         _ => continue,
                     };
                     self.rotate_if_full(data.len())?;
-                    if let Some(meta_len) = record::push_copy(&mut self.scratch, self.salt, &meta, &data, data_len) {
+                    if let Some(meta_len) =
+                        record::push_copy(&mut self.scratch, self.salt, &meta, &data, data_len)
+                    {
                         self.gather(cause, key, hash, meta_len, data_len, data);
                     }
                 }
@@ -390,11 +478,16 @@ impl Writer {
         {
             let mut index = self.core.index_mut();
             // Blocks in the overlay were put or removed by jobs of the same write.
-            dead.retain(|d| !self.overlay.contains_key(&d.key) && index.remove_unreachable(&d.key, d.location, young));
+            dead.retain(|d| {
+                !self.overlay.contains_key(&d.key)
+                    && index.remove_unreachable(&d.key, d.location, young)
+            });
         }
         for UnreachableBlock { key, hash, cid, .. } in dead {
             self.push_tombstone(key, hash)?;
-            gone.lock().unwrap_or_else(PoisonError::into_inner).push(cid);
+            gone.lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(cid);
         }
         Ok(())
     }
@@ -405,13 +498,35 @@ impl Writer {
             return Ok(());
         }
         let end = self.core.active().end;
-        if end > HEAD_BYTES as u64 && end + more as u64 > self.core.segment_limit() { self.rotate() } else { Ok(()) }
+        if end > HEAD_BYTES as u64 && end + more as u64 > self.core.segment_limit() {
+            self.rotate()
+        } else {
+            Ok(())
+        }
     }
 
-    fn gather(&mut self, cause: Cause, key: BlockKey, hash: Vec<u8>, meta_len: u32, data_len: u32, data: Bytes) {
-        let kind = if matches!(cause, Cause::Removal) { RecordKind::Delete } else { RecordKind::Put };
+    fn gather(
+        &mut self,
+        cause: Cause,
+        key: BlockKey,
+        hash: Vec<u8>,
+        meta_len: u32,
+        data_len: u32,
+        data: Bytes,
+    ) {
+        let kind = if matches!(cause, Cause::Removal) {
+            RecordKind::Delete
+        } else {
+            RecordKind::Put
+        };
         // Relative to this write; `write` adds its position.
-        let found = FoundRecord { kind, offset: self.bytes as u32, meta_len, data_len, hash };
+        let found = FoundRecord {
+            kind,
+            offset: self.bytes as u32,
+            meta_len,
+            data_len,
+            hash,
+        };
         self.bytes += RECORD_BYTES + meta_len as usize + data.len();
         if data.len() <= COPY_BYTES {
             self.scratch.extend_from_slice(&data);
@@ -440,7 +555,8 @@ impl Writer {
             Cause::Removal => None,
         });
         if let Some(usage) = usage {
-            check_free_space(&file, self.bytes as u64, usage).map_err(StoreError::io("storing blocks"))?;
+            check_free_space(&file, self.bytes as u64, usage)
+                .map_err(StoreError::io("storing blocks"))?;
         }
         if let Err(e) = write_parts(&file, start, &self.scratch, &self.parts) {
             // A partial record must not precede the next write.
@@ -451,8 +567,13 @@ impl Writer {
         }
         let end = start + self.bytes as u64;
         self.core.active().end = end;
-        self.core.written.fetch_add(self.bytes as u64, Ordering::AcqRel);
-        let removed = self.changes.iter().filter(|change| matches!(change.cause, Cause::Removal));
+        self.core
+            .written
+            .fetch_add(self.bytes as u64, Ordering::AcqRel);
+        let removed = self
+            .changes
+            .iter()
+            .filter(|change| matches!(change.cause, Cause::Removal));
         self.core.cache.remove(removed.map(|change| &change.key));
         let subscribed = self.core.events.receiver_count() > 0;
         let mut index = self.core.index_mut();
@@ -462,8 +583,18 @@ impl Writer {
         }
         for Change { key, found, cause } in &mut self.changes {
             found.offset += start as u32;
-            let FoundRecord { offset, meta_len, data_len, .. } = *found;
-            let location = Location { segment, offset, meta_len, data_len };
+            let FoundRecord {
+                offset,
+                meta_len,
+                data_len,
+                ..
+            } = *found;
+            let location = Location {
+                segment,
+                offset,
+                meta_len,
+                data_len,
+            };
             match cause {
                 Cause::New(..) => index.put(*key, location, now),
                 Cause::Moved(from) => index.relocate(*key, *from, location),
@@ -499,7 +630,11 @@ impl Writer {
 
     /// Writes the checkpoint up to the last sync.
     fn update_checkpoint(&mut self) {
-        let (segment, synced) = *self.core.synced_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let (segment, synced) = *self
+            .core
+            .synced_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if segment == self.core.active().segment {
             self.write_checkpoint(synced);
         }
@@ -517,7 +652,10 @@ impl Writer {
 
     /// Checkpoints only speed up the next start, so errors are logged and ignored.
     fn write_checkpoint(&mut self, synced: u64) {
-        if let Err(e) = self.checkpoint.write(u32::try_from(synced).unwrap_or(u32::MAX)) {
+        if let Err(e) = self
+            .checkpoint
+            .write(u32::try_from(synced).unwrap_or(u32::MAX))
+        {
             tracing::debug!(error = %e, "a checkpoint could not be written");
         }
     }
@@ -547,10 +685,14 @@ impl Writer {
         self.checkpoint = Checkpoint::new(&path, salt, &loaded);
         self.write_checkpoint(HEAD_BYTES as u64);
         self.salt = salt;
-        self.core
-            .index_mut()
-            .segments
-            .insert(segment, SegmentInfo { salt, len: HEAD_BYTES as u64, ..SegmentInfo::default() });
+        self.core.index_mut().segments.insert(
+            segment,
+            SegmentInfo {
+                salt,
+                len: HEAD_BYTES as u64,
+                ..SegmentInfo::default()
+            },
+        );
         *self.core.active() = active;
         Ok(())
     }

@@ -19,7 +19,10 @@ struct List<K: Hash + Eq, V> {
 
 impl<K: Hash + Eq, V> List<K, V> {
     fn new() -> Self {
-        List { items: LruCache::unbounded(), bytes: 0 }
+        List {
+            items: LruCache::unbounded(),
+            bytes: 0,
+        }
     }
 
     fn push(&mut self, key: K, value: V, weight: u64) {
@@ -69,12 +72,20 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
 
     /// Keeps at least `bytes` for values that were used once.
     pub(super) fn with_recent_floor(self, bytes: u64) -> Self {
-        AdaptiveCache { target: bytes, floor: bytes, ..self }
+        AdaptiveCache {
+            target: bytes,
+            floor: bytes,
+            ..self
+        }
     }
 
     /// Returns a value without counting a use.
     pub(super) fn peek(&mut self, key: &K) -> Option<&mut V> {
-        self.recent.items.peek_mut(key).or_else(|| self.frequent.items.peek_mut(key)).map(|(value, _)| value)
+        self.recent
+            .items
+            .peek_mut(key)
+            .or_else(|| self.frequent.items.peek_mut(key))
+            .map(|(value, _)| value)
     }
 
     /// Whether a value of this weight can be cached.
@@ -100,20 +111,31 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     }
 
     /// As [`AdaptiveCache::put`], and reports the keys that it evicts.
-    pub(super) fn put_evicting(&mut self, key: K, value: V, weight: u64, evicted: &mut dyn FnMut(&K)) {
+    pub(super) fn put_evicting(
+        &mut self,
+        key: K,
+        value: V,
+        weight: u64,
+        evicted: &mut dyn FnMut(&K),
+    ) {
         let there = self.recent.items.contains(&key) || self.frequent.items.contains(&key);
         if there || !self.accepts(weight) {
             return;
         }
-        let (recent_ghost_bytes, frequent_ghost_bytes) = (self.recent_ghosts.bytes, self.frequent_ghosts.bytes);
+        let (recent_ghost_bytes, frequent_ghost_bytes) =
+            (self.recent_ghosts.bytes, self.frequent_ghosts.bytes);
         // The fewer bytes of ghosts a list has, the more a hit there moves the target.
         let step = |hit: u64, other: u64| weight.max(weight.saturating_mul(other) / hit.max(1));
         if self.recent_ghosts.take(&key).is_some() {
-            self.target = (self.target + step(recent_ghost_bytes, frequent_ghost_bytes)).min(self.capacity);
+            self.target =
+                (self.target + step(recent_ghost_bytes, frequent_ghost_bytes)).min(self.capacity);
             self.evict_for(weight, false, evicted);
             self.frequent.push(key, value, weight);
         } else if self.frequent_ghosts.take(&key).is_some() {
-            self.target = self.target.saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes)).max(self.floor);
+            self.target = self
+                .target
+                .saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes))
+                .max(self.floor);
             self.evict_for(weight, true, evicted);
             self.frequent.push(key, value, weight);
         } else {
@@ -126,12 +148,18 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     /// Removes a value or its ghost.
     pub(super) fn remove(&mut self, key: &K) {
         let _ = self.recent.take(key).or_else(|| self.frequent.take(key));
-        let _ = self.recent_ghosts.take(key).or_else(|| self.frequent_ghosts.take(key));
+        let _ = self
+            .recent_ghosts
+            .take(key)
+            .or_else(|| self.frequent_ghosts.take(key));
     }
 
     /// Number of cached values, and their bytes.
     pub(super) fn size(&self) -> (usize, u64) {
-        (self.recent.items.len() + self.frequent.items.len(), self.recent.bytes + self.frequent.bytes)
+        (
+            self.recent.items.len() + self.frequent.items.len(),
+            self.recent.bytes + self.frequent.bytes,
+        )
     }
 
     /// Target size of `recent`, in bytes.
@@ -142,13 +170,17 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     /// Evicts values until `weight` bytes fit; `frequent`: after a hit on a ghost of that list.
     fn evict_for(&mut self, weight: u64, frequent: bool, evicted: &mut dyn FnMut(&K)) {
         while self.recent.bytes + self.frequent.bytes + weight > self.capacity {
-            let over = self.recent.bytes > self.target || (frequent && self.recent.bytes == self.target);
-            let from_recent = !self.recent.items.is_empty() && (over || self.frequent.items.is_empty());
+            let over =
+                self.recent.bytes > self.target || (frequent && self.recent.bytes == self.target);
+            let from_recent =
+                !self.recent.items.is_empty() && (over || self.frequent.items.is_empty());
             let (from, ghosts) = match from_recent {
                 true => (&mut self.recent, &mut self.recent_ghosts),
                 false => (&mut self.frequent, &mut self.frequent_ghosts),
             };
-            let Some((key, _, weight)) = from.oldest() else { return };
+            let Some((key, _, weight)) = from.oldest() else {
+                return;
+            };
             evicted(&key);
             ghosts.push(key, (), weight);
         }
@@ -156,9 +188,14 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
 
     /// Drops the oldest ghosts: `recent` and its ghosts have at most the capacity, all four lists twice as much.
     fn trim_ghosts(&mut self) {
-        while self.recent.bytes + self.recent_ghosts.bytes > self.capacity && self.recent_ghosts.oldest().is_some() {}
+        while self.recent.bytes + self.recent_ghosts.bytes > self.capacity
+            && self.recent_ghosts.oldest().is_some()
+        {}
         let all = |cache: &Self| {
-            cache.recent.bytes + cache.frequent.bytes + cache.recent_ghosts.bytes + cache.frequent_ghosts.bytes
+            cache.recent.bytes
+                + cache.frequent.bytes
+                + cache.recent_ghosts.bytes
+                + cache.frequent_ghosts.bytes
         };
         while all(self) > 2 * self.capacity && self.frequent_ghosts.oldest().is_some() {}
     }
@@ -204,24 +241,35 @@ mod tests {
             let (b1, b2) = (bytes(&self.b1), bytes(&self.b2));
             let (was_once, was_again) = (take(&mut self.b1, key), take(&mut self.b2, key));
             if was_once {
-                self.target = self.capacity.min(self.target + weight.max(weight * b2 / b1));
+                self.target = self
+                    .capacity
+                    .min(self.target + weight.max(weight * b2 / b1));
             } else if was_again {
                 self.target = self.target.saturating_sub(weight.max(weight * b1 / b2));
             }
             while bytes(&self.t1) + bytes(&self.t2) + weight > self.capacity {
                 let t1 = bytes(&self.t1);
-                let first = t1 > self.target || (was_again && t1 == self.target) || self.t2.is_empty();
+                let first =
+                    t1 > self.target || (was_again && t1 == self.target) || self.t2.is_empty();
                 if first && !self.t1.is_empty() {
                     self.b1.push(self.t1.remove(0));
                 } else {
                     self.b2.push(self.t2.remove(0));
                 }
             }
-            if was_once || was_again { &mut self.t2 } else { &mut self.t1 }.push((key, weight));
+            if was_once || was_again {
+                &mut self.t2
+            } else {
+                &mut self.t1
+            }
+            .push((key, weight));
             while bytes(&self.t1) + bytes(&self.b1) > self.capacity {
                 self.b1.remove(0);
             }
-            while [&self.t1, &self.t2, &self.b1, &self.b2].map(|list| bytes(list)).iter().sum::<u64>()
+            while [&self.t1, &self.t2, &self.b1, &self.b2]
+                .map(|list| bytes(list))
+                .iter()
+                .sum::<u64>()
                 > 2 * self.capacity
             {
                 self.b2.remove(0);
@@ -304,7 +352,10 @@ mod tests {
         for key in 1000..20_000 {
             ask(&mut cache, key, 10);
         }
-        assert!((0..50).all(|key| ask(&mut cache, key, 10)), "a plain LRU has lost them all");
+        assert!(
+            (0..50).all(|key| ask(&mut cache, key, 10)),
+            "a plain LRU has lost them all"
+        );
     }
 
     #[test]
@@ -322,7 +373,10 @@ mod tests {
                 ask(&mut cache, key, 10);
             }
         }
-        assert!(cache.target() > 0, "ghosts of what was asked for once were asked for");
+        assert!(
+            cache.target() > 0,
+            "ghosts of what was asked for once were asked for"
+        );
         assert!((200..240).all(|key| ask(&mut cache, key, 10)));
     }
 
@@ -331,7 +385,10 @@ mod tests {
         let mut none = AdaptiveCache::new(0);
         assert!(!ask(&mut none, 1, 1) && !ask(&mut none, 1, 1));
         let mut small = AdaptiveCache::new(80);
-        assert!(!ask(&mut small, 1, 11) && !ask(&mut small, 1, 11), "over an eighth");
+        assert!(
+            !ask(&mut small, 1, 11) && !ask(&mut small, 1, 11),
+            "over an eighth"
+        );
         assert!(!ask(&mut small, 2, 10) && ask(&mut small, 2, 10));
     }
 }

@@ -110,7 +110,10 @@ impl DiskCache {
 
     /// Sends a block that arrives from the network to the cache, in place of the store, while the guard is held.
     pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
-        lock(&self.0.expected).entry(key(cid)).or_insert((reader, 0)).1 += 1;
+        lock(&self.0.expected)
+            .entry(key(cid))
+            .or_insert((reader, 0))
+            .1 += 1;
         Expected(self, key(cid))
     }
 
@@ -118,12 +121,19 @@ impl DiskCache {
     pub(crate) async fn take_expected(&self, mut blocks: Vec<LinkedBlock>) -> Vec<LinkedBlock> {
         let mut taken = Vec::new();
         blocks.retain(|new| {
-            let reader = lock(&self.0.expected).get(&key(new.block.cid())).map(|(reader, _)| *reader);
+            let reader = lock(&self.0.expected)
+                .get(&key(new.block.cid()))
+                .map(|(reader, _)| *reader);
             taken.extend(reader.map(|_| (new.block.clone(), reader)));
             reader.is_none()
         });
         if !taken.is_empty() {
-            self.run(move |cache| taken.iter().for_each(|(block, reader)| cache.write(block, *reader))).await;
+            self.run(move |cache| {
+                taken
+                    .iter()
+                    .for_each(|(block, reader)| cache.write(block, *reader))
+            })
+            .await;
         }
         blocks
     }
@@ -140,7 +150,9 @@ impl DiskCache {
 
     pub(crate) async fn get(&self, cid: &Cid, reader: Option<ReaderId>) -> Option<Bytes> {
         let (size, cache, cid) = (self.size(cid).await?, self.0.clone(), *cid);
-        spawn_blocking(move || cache.read(cid, size, reader)).await.ok()?
+        spawn_blocking(move || cache.read(cid, size, reader))
+            .await
+            .ok()?
     }
 
     pub(crate) async fn remove(&self, cid: &Cid) {
@@ -149,19 +161,31 @@ impl DiskCache {
     }
 
     pub(crate) async fn clear(&self) {
-        self.run(|cache| cache.files().iter().for_each(|(key, _)| cache.remove(key))).await;
+        self.run(|cache| cache.files().iter().for_each(|(key, _)| cache.remove(key)))
+            .await;
     }
 
     pub(crate) async fn stat(&self) -> DiskCacheStat {
         self.load().await;
         let (blocks, bytes) = self.0.entries().size();
         let (hits, evictions) = (self.0.hits.load(Relaxed), self.0.evictions.load(Relaxed));
-        DiskCacheStat { stored: Amount { blocks: blocks as u64, bytes }, capacity: self.0.capacity, hits, evictions }
+        DiskCacheStat {
+            stored: Amount {
+                blocks: blocks as u64,
+                bytes,
+            },
+            capacity: self.0.capacity,
+            hits,
+            evictions,
+        }
     }
 
     /// Reads the folder, once.
     pub(crate) async fn load(&self) {
-        self.0.loaded.get_or_init(|| self.run(|cache| drop(cache.entries()))).await;
+        self.0
+            .loaded
+            .get_or_init(|| self.run(|cache| drop(cache.entries())))
+            .await;
     }
 
     async fn run(&self, work: impl FnOnce(&Shared) + Send + 'static) {
@@ -173,12 +197,21 @@ impl DiskCache {
 impl Shared {
     fn entries(&self) -> MutexGuard<'_, Entries> {
         lock(self.entries.get_or_init(|| {
-            let mut entries = Entries::new(self.capacity).with_recent_floor(MAX_FLOOR_BYTES.min(self.capacity / 8));
+            let mut entries = Entries::new(self.capacity)
+                .with_recent_floor(MAX_FLOOR_BYTES.min(self.capacity / 8));
             for (key, size) in self.files() {
                 if !entries.accepts(weight(size)) {
                     self.unlink(&key);
                 }
-                entries.put_evicting(key, Entry { size, last_reader: None }, weight(size), &mut |old| self.unlink(old));
+                entries.put_evicting(
+                    key,
+                    Entry {
+                        size,
+                        last_reader: None,
+                    },
+                    weight(size),
+                    &mut |old| self.unlink(old),
+                );
             }
             Mutex::new(entries)
         }))
@@ -188,10 +221,20 @@ impl Shared {
     fn files(&self) -> Vec<(Key, u32)> {
         let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
         let block = |file: fs::DirEntry| {
-            let (key, found) = (HEXLOWER.decode(file.file_name().as_encoded_bytes()).ok()?, file.metadata().ok()?);
-            Some((found.modified().ok()?, key, u32::try_from(found.len()).ok()?))
+            let (key, found) = (
+                HEXLOWER.decode(file.file_name().as_encoded_bytes()).ok()?,
+                file.metadata().ok()?,
+            );
+            Some((
+                found.modified().ok()?,
+                key,
+                u32::try_from(found.len()).ok()?,
+            ))
         };
-        let mut all: Vec<_> = list(self.dir.clone()).flat_map(|dir| list(dir.path())).filter_map(block).collect();
+        let mut all: Vec<_> = list(self.dir.clone())
+            .flat_map(|dir| list(dir.path()))
+            .filter_map(block)
+            .collect();
         all.sort_unstable();
         all.into_iter().map(|(_, key, size)| (key, size)).collect()
     }
@@ -212,7 +255,9 @@ impl Shared {
             return None;
         };
         let mut entries = self.entries();
-        let last_reader = entries.peek(&key).and_then(|entry| std::mem::replace(&mut entry.last_reader, reader));
+        let last_reader = entries
+            .peek(&key)
+            .and_then(|entry| std::mem::replace(&mut entry.last_reader, reader));
         if reader.is_none() || reader != last_reader {
             entries.get(&key);
             self.hits.fetch_add(1, Relaxed);
@@ -226,7 +271,8 @@ impl Shared {
             return;
         }
         let create = || File::create(self.path(&key));
-        let written = create().or_else(|_| fs::create_dir_all(self.folder(&key)).and_then(|()| create()));
+        let written =
+            create().or_else(|_| fs::create_dir_all(self.folder(&key)).and_then(|()| create()));
         let written = written.and_then(|mut file| {
             check_free_space(&file, size.into(), SpaceUse::Blocks)?;
             file.write_all(block.data())
@@ -240,7 +286,9 @@ impl Shared {
         }
         let mut evicted = Vec::new();
         self.entries()
-            .put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| evicted.push(old.clone()));
+            .put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| {
+                evicted.push(old.clone())
+            });
         self.evictions.fetch_add(evicted.len() as u64, Relaxed);
         evicted.iter().for_each(|old| self.unlink(old));
     }

@@ -52,7 +52,14 @@ pub(super) struct Cache<K: Hash + Eq, V> {
 impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
     /// An empty cache of `capacity` bytes; 0 turns it off.
     pub(super) fn new(capacity: u64) -> Self {
-        Cache { capacity, state: Mutex::new(CacheState { cache: AdaptiveCache::new(capacity), hits: 0, misses: 0 }) }
+        Cache {
+            capacity,
+            state: Mutex::new(CacheState {
+                cache: AdaptiveCache::new(capacity),
+                hits: 0,
+                misses: 0,
+            }),
+        }
     }
 
     /// Returns a value and counts a hit or miss.
@@ -72,7 +79,9 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
     /// Inserts a value of `bytes` bytes after a miss.
     pub(super) fn put(&self, key: K, value: V, bytes: usize) {
         if self.capacity > 0 {
-            self.lock().cache.put(key, value, bytes as u64 + OVERHEAD_BYTES);
+            self.lock()
+                .cache
+                .put(key, value, bytes as u64 + OVERHEAD_BYTES);
         }
     }
 

@@ -67,7 +67,10 @@ impl Transit {
     pub(crate) fn expect(&self, cid: &Cid) -> Expected<'_> {
         self.was_used.store(true, Relaxed);
         *self.state().expected.entry(*cid.hash()).or_default() += 1;
-        Expected { transit: self, hash: *cid.hash() }
+        Expected {
+            transit: self,
+            hash: *cid.hash(),
+        }
     }
 
     /// Whether any fetched block may have been kept out of the store.
@@ -127,11 +130,17 @@ impl Transit {
     pub(crate) fn clear(&self) {
         let mut state = self.state();
         let expected = std::mem::take(&mut state.expected);
-        *state = State { expected, ..State::default() };
+        *state = State {
+            expected,
+            ..State::default()
+        };
     }
 
     pub(crate) fn clear_if_idle(&self) {
-        let is_idle = self.state().last_arrival.is_some_and(|last| last.elapsed() >= IDLE_TIMEOUT);
+        let is_idle = self
+            .state()
+            .last_arrival
+            .is_some_and(|last| last.elapsed() >= IDLE_TIMEOUT);
         if is_idle {
             self.clear();
         }
@@ -140,7 +149,12 @@ impl Transit {
 
 impl State {
     fn get(&mut self, hash: &Multihash) -> Option<Bytes> {
-        self.unread.blocks.peek(hash).or(self.read.blocks.get(hash)).or(self.branches.blocks.get(hash)).cloned()
+        self.unread
+            .blocks
+            .peek(hash)
+            .or(self.read.blocks.get(hash))
+            .or(self.branches.blocks.get(hash))
+            .cloned()
     }
 }
 
@@ -152,7 +166,10 @@ struct Queue<const MAX_BYTES: usize> {
 
 impl<const MAX_BYTES: usize> Default for Queue<MAX_BYTES> {
     fn default() -> Self {
-        Queue { blocks: LruCache::unbounded(), bytes: 0 }
+        Queue {
+            blocks: LruCache::unbounded(),
+            bytes: 0,
+        }
     }
 }
 

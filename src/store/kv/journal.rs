@@ -37,7 +37,10 @@ pub(super) struct JournalMark {
 
 impl JournalMark {
     pub(super) fn decode(bytes: &[u8]) -> Option<JournalMark> {
-        (bytes.len() == 16).then(|| JournalMark { salt: u64_at(bytes, 0), next: u64_at(bytes, 8) })
+        (bytes.len() == 16).then(|| JournalMark {
+            salt: u64_at(bytes, 0),
+            next: u64_at(bytes, 8),
+        })
     }
 
     fn encode(self) -> Vec<u8> {
@@ -61,7 +64,10 @@ pub(super) struct Journal {
 impl Journal {
     /// Opens the journal of a redb file with this `mark`; returns the changes that redb lacks, in order. Without a mark
     /// a new journal is created, unless one with data exists.
-    pub(super) fn open(path: &Path, mark: Option<JournalMark>) -> Result<(Journal, Vec<Op>), StoreError> {
+    pub(super) fn open(
+        path: &Path,
+        mark: Option<JournalMark>,
+    ) -> Result<(Journal, Vec<Op>), StoreError> {
         let io = StoreError::io("opening a journal");
         let damaged = |(offset, reason): (usize, &str)| StoreError::Damaged {
             what: path.display().to_string(),
@@ -76,13 +82,18 @@ impl Journal {
                 Err(e) => return Err(io(e)),
             };
             if written {
-                return Err(damaged((0, "the redb file beside it does not refer to this journal")));
+                return Err(damaged((
+                    0,
+                    "the redb file beside it does not refer to this journal",
+                )));
             }
             make(path).map_err(&io)?;
         }
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => file,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(damaged((0, "it is missing"))),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                return Err(damaged((0, "it is missing")));
+            }
             Err(e) => return Err(io(e)),
         };
         let (ops, next) = match mark {
@@ -96,8 +107,22 @@ impl Journal {
             None => (Vec::new(), 0),
         };
         let behind = mark.is_none() || !ops.is_empty();
-        let mark = mark.unwrap_or_else(|| JournalMark { salt: random::u64(), next: 0 });
-        Ok((Journal { file, mark, next, end: 0, behind, broken: false, frame: Vec::new() }, ops))
+        let mark = mark.unwrap_or_else(|| JournalMark {
+            salt: random::u64(),
+            next: 0,
+        });
+        Ok((
+            Journal {
+                file,
+                mark,
+                next,
+                end: 0,
+                behind,
+                broken: false,
+                frame: Vec::new(),
+            },
+            ops,
+        ))
     }
 
     /// Whether redb must be synced before frames can be appended.
@@ -138,8 +163,16 @@ impl Journal {
 
     /// The row that, committed after everything else, voids all frames.
     pub(super) fn mark(&self) -> Op {
-        let value = JournalMark { next: self.next, ..self.mark }.encode();
-        Op::Put { table: TABLE.into(), key: KEY.into(), value }
+        let value = JournalMark {
+            next: self.next,
+            ..self.mark
+        }
+        .encode();
+        Op::Put {
+            table: TABLE.into(),
+            key: KEY.into(),
+            value,
+        }
     }
 
     /// The row of [`Journal::mark`] is durable.
@@ -195,7 +228,11 @@ fn read(file: &File) -> io::Result<Vec<u8>> {
 fn make(path: &Path) -> io::Result<()> {
     let tmp = path.with_extension("journal.tmp");
     let _ = fs::remove_file(&tmp);
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tmp)?;
+    let file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&tmp)?;
     file.write_all_at(&vec![0; BYTES], 0)?;
     file.sync_all()?;
     fs::rename(&tmp, path)?;
@@ -240,14 +277,25 @@ fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
     const HEAD: usize = 1 + 1 + 4 + 4;
     while !body.is_empty() {
         let head = body.get(..HEAD)?;
-        let (table, key, value) = (usize::from(head[1]), u32_at(head, 2) as usize, u32_at(head, 6) as usize);
+        let (table, key, value) = (
+            usize::from(head[1]),
+            u32_at(head, 2) as usize,
+            u32_at(head, 6) as usize,
+        );
         let (table, rest) = body.get(HEAD..)?.split_at_checked(table)?;
         let (key, rest) = rest.split_at_checked(key)?;
         let (value, rest) = rest.split_at_checked(value)?;
         let table = str::from_utf8(table).ok()?.to_owned();
         ops.push(match head[0] {
-            1 => Op::Put { table, key: key.into(), value: value.into() },
-            2 => Op::Delete { table, key: key.into() },
+            1 => Op::Put {
+                table,
+                key: key.into(),
+                value: value.into(),
+            },
+            2 => Op::Delete {
+                table,
+                key: key.into(),
+            },
             3 => Op::Clear { table },
             _ => return None,
         });
@@ -261,16 +309,29 @@ fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
 #[cfg(any(fuzzing, test))]
 pub fn fuzz(data: &[u8]) {
     let mut input = crate::base::fuzz::Input(data);
-    let mark = JournalMark { salt: 9, next: u64::from(input.byte()) };
+    let mark = JournalMark {
+        salt: 9,
+        next: u64::from(input.byte()),
+    };
     let _ = replay(input.0, mark);
     let (mut bytes, mut written) = (Vec::new(), Vec::new());
     for number in 0..u64::from(input.byte() % 8) {
         let mut frame = vec![0; frames::HEAD_BYTES];
         for _ in 0..input.byte() % 4 {
-            let (kind, table) = (input.byte(), String::from(["pins", "holds", "roots"][usize::from(input.byte() % 3)]));
+            let (kind, table) = (
+                input.byte(),
+                String::from(["pins", "holds", "roots"][usize::from(input.byte() % 3)]),
+            );
             let op = match kind % 3 {
-                0 => Op::Put { table, key: input.counted().into(), value: input.counted().into() },
-                1 => Op::Delete { table, key: input.counted().into() },
+                0 => Op::Put {
+                    table,
+                    key: input.counted().into(),
+                    value: input.counted().into(),
+                },
+                1 => Op::Delete {
+                    table,
+                    key: input.counted().into(),
+                },
                 _ => Op::Clear { table },
             };
             encode(&op, &mut frame);
@@ -279,7 +340,8 @@ pub fn fuzz(data: &[u8]) {
         frames::seal(&mut frame, MAGIC, mark.next + number, mark.salt);
         bytes.extend(frame);
     }
-    let (ops, ..) = replay(&bytes, mark).unwrap_or_else(|(offset, reason)| panic!("{offset}: {reason}"));
+    let (ops, ..) =
+        replay(&bytes, mark).unwrap_or_else(|(offset, reason)| panic!("{offset}: {reason}"));
     assert_eq!(ops, written);
     for _ in 0..input.byte() % 3 {
         let (at, to) = (usize::from(input.short()), input.byte());
@@ -297,13 +359,20 @@ mod tests {
     use super::*;
 
     fn put(key: &str) -> Op {
-        Op::Put { table: "pins".into(), key: key.into(), value: key.repeat(2).into() }
+        Op::Put {
+            table: "pins".into(),
+            key: key.into(),
+            value: key.repeat(2).into(),
+        }
     }
 
     /// A journal with a durable mark.
     fn journal(path: &Path) -> Journal {
         let (mut journal, ops) = Journal::open(path, None).unwrap();
-        assert!(ops.is_empty() && !journal.frame(&[put("a")]), "not before the mark is durable");
+        assert!(
+            ops.is_empty() && !journal.frame(&[put("a")]),
+            "not before the mark is durable"
+        );
         journal.reset();
         journal
     }
@@ -323,26 +392,57 @@ mod tests {
         let path = dir.path().join("x.journal");
         let mut journal = journal(&path);
         let first = journal.mark;
-        let other = [Op::Delete { table: "pins".into(), key: b"a".to_vec() }, Op::Clear { table: "holds".into() }];
+        let other = [
+            Op::Delete {
+                table: "pins".into(),
+                key: b"a".to_vec(),
+            },
+            Op::Clear {
+                table: "holds".into(),
+            },
+        ];
         append(&mut journal, &[put("a"), put("b")]);
         append(&mut journal, &other);
-        assert_eq!(reopened(&path, first).unwrap(), [&[put("a"), put("b")][..], &other].concat());
+        assert_eq!(
+            reopened(&path, first).unwrap(),
+            [&[put("a"), put("b")][..], &other].concat()
+        );
         journal.reset();
         let second = journal.mark;
         assert_eq!(reopened(&path, second).unwrap(), []);
         append(&mut journal, &[put("c")]);
-        assert_eq!(reopened(&path, second).unwrap(), [put("c")], "older frames behind it do not count");
+        assert_eq!(
+            reopened(&path, second).unwrap(),
+            [put("c")],
+            "older frames behind it do not count"
+        );
         // An older redb file is refused, and frames of another journal are ignored.
         let refused = reopened(&path, first).unwrap_err().to_string();
-        assert!(refused.contains("x.journal") && refused.contains("one backup"), "{refused}");
-        assert_eq!(reopened(&path, JournalMark { salt: 1, next: 0 }).unwrap(), []);
+        assert!(
+            refused.contains("x.journal") && refused.contains("one backup"),
+            "{refused}"
+        );
+        assert_eq!(
+            reopened(&path, JournalMark { salt: 1, next: 0 }).unwrap(),
+            []
+        );
         // The repair that docs/reference/repo.md describes for users without a backup.
         fs::write(&path, vec![0; 262_144]).unwrap();
         assert_eq!(reopened(&path, second).unwrap(), []);
         fs::write(&path, b"").unwrap();
-        assert!(reopened(&path, second).unwrap_err().to_string().contains("length"));
+        assert!(
+            reopened(&path, second)
+                .unwrap_err()
+                .to_string()
+                .contains("length")
+        );
         fs::remove_file(&path).unwrap();
-        assert!(reopened(&path, second).unwrap_err().to_string().contains("missing"));
+        assert!(
+            reopened(&path, second)
+                .unwrap_err()
+                .to_string()
+                .contains("missing")
+        );
     }
 
     #[test]
@@ -360,10 +460,16 @@ mod tests {
             bytes[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, &bytes).unwrap();
             // The process that wrote the frames detects damage in either.
-            assert_eq!(journal_of(&path, &journal).check().unwrap(), Err(if bit / 8 < torn { 0 } else { torn }));
+            assert_eq!(
+                journal_of(&path, &journal).check().unwrap(),
+                Err(if bit / 8 < torn { 0 } else { torn })
+            );
             match reopened(&path, journal.mark) {
                 Ok(ops) => assert!(bit / 8 >= torn && ops == [put("a")], "bit {bit}"),
-                Err(e) => assert!(bit / 8 < torn && e.to_string().contains("byte 0"), "bit {bit}: {e}"),
+                Err(e) => assert!(
+                    bit / 8 < torn && e.to_string().contains("byte 0"),
+                    "bit {bit}: {e}"
+                ),
             }
         }
     }
@@ -371,15 +477,30 @@ mod tests {
     /// The same journal, with the current file.
     fn journal_of(path: &Path, of: &Journal) -> Journal {
         let file = File::open(path).unwrap();
-        Journal { file, mark: of.mark, next: of.next, end: of.end, behind: false, broken: false, frame: Vec::new() }
+        Journal {
+            file,
+            mark: of.mark,
+            next: of.next,
+            end: of.end,
+            behind: false,
+            broken: false,
+            frame: Vec::new(),
+        }
     }
 
     #[test]
     fn a_full_or_outdated_journal_waits_for_a_redb_sync() {
         let dir = tempfile::tempdir().unwrap();
         let mut journal = journal(&dir.path().join("x.journal"));
-        let large = Op::Put { table: "pins".into(), key: b"k".to_vec(), value: vec![7; 100 << 10] };
-        assert!(!journal.frame(&vec![large.clone(); 3]), "more than it can ever hold");
+        let large = Op::Put {
+            table: "pins".into(),
+            key: b"k".to_vec(),
+            value: vec![7; 100 << 10],
+        };
+        assert!(
+            !journal.frame(&vec![large.clone(); 3]),
+            "more than it can ever hold"
+        );
         append(&mut journal, std::slice::from_ref(&large));
         append(&mut journal, std::slice::from_ref(&large));
         assert!(!journal.frame(std::slice::from_ref(&large)));

@@ -33,17 +33,33 @@ impl Kv for MemoryKv {
         Ok(self.tables().get(table).and_then(|t| t.get(key)).cloned())
     }
 
-    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+    fn scan(
+        &self,
+        table: &str,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<KvPair>, StoreError> {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
         let tables = self.tables();
-        let Some(rows) = tables.get(table) else { return Ok(Vec::new()) };
-        Ok(rows.range::<[u8], _>((from, to)).take(limit).map(|(k, v)| (k.clone(), v.clone())).collect())
+        let Some(rows) = tables.get(table) else {
+            return Ok(Vec::new());
+        };
+        Ok(rows
+            .range::<[u8], _>((from, to))
+            .take(limit)
+            .map(|(k, v)| (k.clone(), v.clone()))
+            .collect())
     }
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
-        Ok(self.tables().get(table).and_then(|t| t.last_key_value()).map(|(k, v)| (k.clone(), v.clone())))
+        Ok(self
+            .tables()
+            .get(table)
+            .and_then(|t| t.last_key_value())
+            .map(|(k, v)| (k.clone(), v.clone())))
     }
 
     fn commit(&self, batch: Batch, _durability: Durability) -> Result<(), StoreError> {

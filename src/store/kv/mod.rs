@@ -32,7 +32,13 @@ pub trait Kv: Send + Sync + 'static {
     /// The value of `key`; missing tables are empty.
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
     /// At most `limit` rows in the range, in ascending order.
-    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError>;
+    fn scan(
+        &self,
+        table: &str,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<KvPair>, StoreError>;
     /// The row with the greatest key.
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError>;
     /// Applies `batch` atomically and in order. Visible on return; `durability` says when it is durable.
@@ -69,9 +75,18 @@ pub enum Durability {
 /// One change of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
-    Put { table: String, key: Vec<u8>, value: Vec<u8> },
-    Delete { table: String, key: Vec<u8> },
-    Clear { table: String },
+    Put {
+        table: String,
+        key: Vec<u8>,
+        value: Vec<u8>,
+    },
+    Delete {
+        table: String,
+        key: Vec<u8>,
+    },
+    Clear {
+        table: String,
+    },
 }
 
 impl Op {
@@ -97,17 +112,26 @@ impl Batch {
 
     /// Sets `key` to `value`.
     pub fn put(&mut self, table: &str, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.ops.push(Op::Put { table: table.into(), key: key.into(), value: value.into() });
+        self.ops.push(Op::Put {
+            table: table.into(),
+            key: key.into(),
+            value: value.into(),
+        });
     }
 
     /// Removes `key`, if it exists.
     pub fn delete(&mut self, table: &str, key: impl Into<Vec<u8>>) {
-        self.ops.push(Op::Delete { table: table.into(), key: key.into() });
+        self.ops.push(Op::Delete {
+            table: table.into(),
+            key: key.into(),
+        });
     }
 
     /// Removes all rows of `table`.
     pub fn clear(&mut self, table: &str) {
-        self.ops.push(Op::Clear { table: table.into() });
+        self.ops.push(Op::Clear {
+            table: table.into(),
+        });
     }
 
     /// Number of changes.
@@ -146,16 +170,18 @@ impl Batch {
 pub(crate) fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Included(a), Bound::Included(b)) => a > b,
-        (Bound::Included(a) | Bound::Excluded(a), Bound::Excluded(b)) | (Bound::Excluded(a), Bound::Included(b)) => {
-            a >= b
-        }
+        (Bound::Included(a) | Bound::Excluded(a), Bound::Excluded(b))
+        | (Bound::Excluded(a), Bound::Included(b)) => a >= b,
         _ => false,
     }
 }
 
 /// Checks a table name: short, printable ASCII, which every engine supports.
 pub(crate) fn check_table(table: &str) -> Result<(), StoreError> {
-    if table.is_empty() || table.len() > MAX_TABLE_BYTES || !table.bytes().all(|b| b.is_ascii_graphic()) {
+    if table.is_empty()
+        || table.len() > MAX_TABLE_BYTES
+        || !table.bytes().all(|b| b.is_ascii_graphic())
+    {
         return Err(StoreError::Invalid {
             what: format!("table name {table:?}"),
             reason: format!("use 1 to {MAX_TABLE_BYTES} printable ASCII characters"),
@@ -165,9 +191,16 @@ pub(crate) fn check_table(table: &str) -> Result<(), StoreError> {
 }
 
 fn check_key(key: &[u8]) -> Result<(), StoreError> {
-    if key.len() > MAX_KEY_BYTES { Err(too_long("a key", key.len(), MAX_KEY_BYTES)) } else { Ok(()) }
+    if key.len() > MAX_KEY_BYTES {
+        Err(too_long("a key", key.len(), MAX_KEY_BYTES))
+    } else {
+        Ok(())
+    }
 }
 
 fn too_long(what: &str, bytes: usize, limit: usize) -> StoreError {
-    StoreError::Invalid { what: format!("{what} of {bytes} bytes"), reason: format!("the limit is {limit} bytes") }
+    StoreError::Invalid {
+        what: format!("{what} of {bytes} bytes"),
+        reason: format!("the limit is {limit} bytes"),
+    }
 }

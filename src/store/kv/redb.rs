@@ -10,7 +10,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError,
+    WriteTransaction,
+};
 
 use super::{
     Batch, Durability, Kv, KvPair, Op, is_empty_range,
@@ -47,15 +50,28 @@ pub(crate) struct RedbKv {
 fn failed(e: impl Into<redb::Error>) -> StoreError {
     match e.into() {
         redb::Error::Io(source) => StoreError::io("using a redb file")(source),
-        redb::Error::Corrupted(reason) => StoreError::Damaged { what: "a redb file".into(), offset: 0, reason },
-        redb::Error::PreviousIo => StoreError::Poisoned { reason: "an earlier write to a redb file failed".into() },
-        other => StoreError::Engine { engine: "redb", reason: other.to_string() },
+        redb::Error::Corrupted(reason) => StoreError::Damaged {
+            what: "a redb file".into(),
+            offset: 0,
+            reason,
+        },
+        redb::Error::PreviousIo => StoreError::Poisoned {
+            reason: "an earlier write to a redb file failed".into(),
+        },
+        other => StoreError::Engine {
+            engine: "redb",
+            reason: other.to_string(),
+        },
     }
 }
 
 fn damaged(path: &Path, reason: &dyn std::fmt::Display) -> StoreError {
     let reason = format!("{reason}; restore it from a backup");
-    StoreError::Damaged { what: path.display().to_string(), offset: 0, reason }
+    StoreError::Damaged {
+        what: path.display().to_string(),
+        offset: 0,
+        reason,
+    }
 }
 
 /// Whether redb has closed the file, which it records only when every sync has succeeded.
@@ -68,7 +84,11 @@ pub(super) fn was_closed(file: &File) -> bool {
 
 impl RedbKv {
     /// Opens or creates the file at `path`, with a page cache of `cache_bytes`.
-    pub(crate) fn open(path: &Path, cache_bytes: usize, lock: Option<Arc<Lock>>) -> Result<Self, StoreError> {
+    pub(crate) fn open(
+        path: &Path,
+        cache_bytes: usize,
+        lock: Option<Arc<Lock>>,
+    ) -> Result<Self, StoreError> {
         // redb refuses a file whose creation was interrupted, so a new one is renamed when it is complete.
         let fresh = fs::metadata(path).map_or(true, |found| found.len() == 0);
         let made = path.with_extension("redb.tmp");
@@ -79,11 +99,14 @@ impl RedbKv {
         {
             drop_page_cache(&file);
         }
-        let db = Database::builder().set_cache_size(cache_bytes).create(target).map_err(|e| match e.into() {
-            redb::Error::Corrupted(reason) => damaged(path, &reason),
-            redb::Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => damaged(path, &e),
-            other => failed(other),
-        })?;
+        let db = Database::builder()
+            .set_cache_size(cache_bytes)
+            .create(target)
+            .map_err(|e| match e.into() {
+                redb::Error::Corrupted(reason) => damaged(path, &reason),
+                redb::Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => damaged(path, &e),
+                other => failed(other),
+            })?;
         if fresh {
             let io = StoreError::io("making a redb file");
             fs::rename(&made, path).map_err(&io)?;
@@ -101,12 +124,17 @@ impl RedbKv {
 
     /// As [`RedbKv::open`], with a journal: immediate commits are one write and one sync there, and reach redb when the
     /// journal is full and at [`Kv::sync`]. A missing journal is created for an existing file.
-    pub(crate) fn journaled(path: &Path, cache_bytes: usize, lock: Option<Arc<Lock>>) -> Result<Self, StoreError> {
+    pub(crate) fn journaled(
+        path: &Path,
+        cache_bytes: usize,
+        lock: Option<Arc<Lock>>,
+    ) -> Result<Self, StoreError> {
         let mut kv = Self::open(path, cache_bytes, lock)?;
         let mark = match kv.get(journal::TABLE, journal::KEY)? {
-            Some(row) => {
-                Some(JournalMark::decode(&row).ok_or_else(|| damaged(path, &"its row of the journal is none"))?)
-            }
+            Some(row) => Some(
+                JournalMark::decode(&row)
+                    .ok_or_else(|| damaged(path, &"its row of the journal is none"))?,
+            ),
             None => None,
         };
         let (mut journal, behind) = Journal::open(&path.with_extension("journal"), mark)?;
@@ -119,20 +147,35 @@ impl RedbKv {
 
     /// Locks the journal; commits require it.
     pub(super) fn journal(&self) -> Option<MutexGuard<'_, Journal>> {
-        Some(self.journal.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(
+            self.journal
+                .as_ref()?
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
     /// Checks the journal. A damaged one is replaced without loss, because this process has its content in memory.
     fn check_journal(&self) -> Result<(), StoreError> {
-        let Some(mut journal) = self.journal() else { return Ok(()) };
+        let Some(mut journal) = self.journal() else {
+            return Ok(());
+        };
         let io = StoreError::io("checking a journal");
-        let Err(offset) = journal.check().map_err(&io)? else { return Ok(()) };
+        let Err(offset) = journal.check().map_err(&io)? else {
+            return Ok(());
+        };
         self.checkpoint(&mut journal, Vec::new())?;
         let path = self.path.with_extension("journal");
         journal.recreate(&path).map_err(&io)?;
         let (what, offset) = (path.display().to_string(), offset as u64);
-        let reason = "it was replaced; nothing is lost, all its changes are in the redb file beside it".into();
-        Err(StoreError::Damaged { what, offset, reason })
+        let reason =
+            "it was replaced; nothing is lost, all its changes are in the redb file beside it"
+                .into();
+        Err(StoreError::Damaged {
+            what,
+            offset,
+            reason,
+        })
     }
 
     fn newest(&self) -> MutexGuard<'_, Buffer> {
@@ -214,7 +257,9 @@ impl RedbKv {
             let mut next = Some(op);
             while let Some(op) = next {
                 match op {
-                    Op::Put { key, value, .. } => drop(rows.insert(&key[..], &value[..]).map_err(failed)?),
+                    Op::Put { key, value, .. } => {
+                        drop(rows.insert(&key[..], &value[..]).map_err(failed)?)
+                    }
                     Op::Delete { key, .. } => drop(rows.remove(&key[..]).map_err(failed)?),
                     Op::Clear { .. } => {}
                 }
@@ -239,9 +284,15 @@ impl RedbKv {
     /// A table as of the last commit.
     fn current(&self, name: &str) -> Result<Option<Arc<OpenTable>>, StoreError> {
         let mut view = self.view();
-        let View { transaction, tables } = match &mut *view {
+        let View {
+            transaction,
+            tables,
+        } = match &mut *view {
             Some(view) => view,
-            none => none.insert(View { transaction: self.db.begin_read().map_err(failed)?, tables: BTreeMap::new() }),
+            none => none.insert(View {
+                transaction: self.db.begin_read().map_err(failed)?,
+                tables: BTreeMap::new(),
+            }),
         };
         if let Some(table) = tables.get(name) {
             return Ok(table.clone());
@@ -256,9 +307,16 @@ impl RedbKv {
         table: &str,
         range: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> Result<impl Iterator<Item = Result<KvPair, StoreError>>, StoreError> {
-        let rows = self.current(table)?.map(|rows| rows.range::<&[u8]>(range)).transpose().map_err(failed)?;
+        let rows = self
+            .current(table)?
+            .map(|rows| rows.range::<&[u8]>(range))
+            .transpose()
+            .map_err(failed)?;
         let rows = rows.into_iter().flatten();
-        Ok(rows.map(|row| row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())).map_err(failed)))
+        Ok(rows.map(|row| {
+            row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec()))
+                .map_err(failed)
+        }))
     }
 
     fn table(&self, view: &ReadTransaction, name: &str) -> Result<Option<OpenTable>, StoreError> {
@@ -275,11 +333,19 @@ impl Kv for RedbKv {
         if let Some(value) = self.newest().get(table, key) {
             return Ok(value.clone());
         }
-        let Some(rows) = self.current(table)? else { return Ok(None) };
+        let Some(rows) = self.current(table)? else {
+            return Ok(None);
+        };
         Ok(rows.get(key).map_err(failed)?.map(|v| v.value().to_vec()))
     }
 
-    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+    fn scan(
+        &self,
+        table: &str,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<KvPair>, StoreError> {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
@@ -291,8 +357,13 @@ impl Kv for RedbKv {
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
         self.apply_buffered()?;
-        let Some(rows) = self.current(table)? else { return Ok(None) };
-        Ok(rows.last().map_err(failed)?.map(|(k, v)| (k.value().to_vec(), v.value().to_vec())))
+        let Some(rows) = self.current(table)? else {
+            return Ok(None);
+        };
+        Ok(rows
+            .last()
+            .map_err(failed)?
+            .map(|(k, v)| (k.value().to_vec(), v.value().to_vec())))
     }
 
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
@@ -317,7 +388,9 @@ impl Kv for RedbKv {
         self.apply_buffered()?;
         let view = self.db.begin_read().map_err(failed)?;
         for &table in tables {
-            let Some(rows) = self.table(&view, table)? else { continue };
+            let Some(rows) = self.table(&view, table)? else {
+                continue;
+            };
             for pair in rows.iter().map_err(failed)? {
                 let (key, value) = pair.map_err(failed)?;
                 row(table, key.value(), value.value())?;
@@ -343,7 +416,10 @@ impl Kv for RedbKv {
             let mut db = opened.map_err(|e| damaged(&self.path, &e))?;
             match db.check_integrity() {
                 Ok(true) => Ok(()),
-                Ok(false) => Err(damaged(&self.path, &"its checksums do not match its content")),
+                Ok(false) => Err(damaged(
+                    &self.path,
+                    &"its checksums do not match its content",
+                )),
                 Err(e) => Err(damaged(&self.path, &e)),
             }
         };

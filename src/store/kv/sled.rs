@@ -62,7 +62,9 @@ fn guard<T>(run: impl FnOnce() -> Result<T, sled::Error>) -> Result<T, SledError
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-            Err(SledError::Damaged(text.unwrap_or_else(|| "it panicked".into())))
+            Err(SledError::Damaged(
+                text.unwrap_or_else(|| "it panicked".into()),
+            ))
         }
     }
 }
@@ -94,7 +96,10 @@ fn open_db(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
             outcome => return outcome,
         }
     }
-    Err(SledError::Io(io::Error::new(io::ErrorKind::WouldBlock, "the engine's files are still in use")))
+    Err(SledError::Io(io::Error::new(
+        io::ErrorKind::WouldBlock,
+        "the engine's files are still in use",
+    )))
 }
 
 fn try_open(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
@@ -150,17 +155,27 @@ impl SledKv {
             Ok(db) => SledState::Open(db),
             Err(error) => unavailable(dir, &error),
         };
-        SledKv { dir: dir.into(), cache_bytes, state: RwLock::new(state), _lock: lock }
+        SledKv {
+            dir: dir.into(),
+            cache_bytes,
+            state: RwLock::new(state),
+            _lock: lock,
+        }
     }
 
     /// Runs `run`. If the data is corrupt, the store is recreated and `run` sees it empty.
-    fn with<T: Default>(&self, run: impl Fn(&sled::Db) -> Result<T, sled::Error>) -> Result<T, StoreError> {
+    fn with<T: Default>(
+        &self,
+        run: impl Fn(&sled::Db) -> Result<T, sled::Error>,
+    ) -> Result<T, StoreError> {
         let error = match &*self.state.read().unwrap_or_else(PoisonError::into_inner) {
             SledState::Open(db) => match guard(|| run(db)) {
                 Ok(value) => return Ok(value),
                 Err(error) => Some(error),
             },
-            SledState::Unavailable(since) if time::now().saturating_duration_since(*since) < RETRY_AFTER => {
+            SledState::Unavailable(since)
+                if time::now().saturating_duration_since(*since) < RETRY_AFTER =>
+            {
                 return Ok(T::default());
             }
             SledState::Unavailable(_) => None,
@@ -233,7 +248,13 @@ impl Kv for SledKv {
         self.with(|db| Ok(db.get(&key)?.map(|v| v.to_vec())))
     }
 
-    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+    fn scan(
+        &self,
+        table: &str,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<KvPair>, StoreError> {
         check_table(table)?;
         if is_empty_range(from, to) {
             return Ok(Vec::new());
@@ -249,7 +270,8 @@ impl Kv for SledKv {
         };
         self.with(|db| {
             let rows = db.range((from.clone(), to.clone())).take(limit);
-            rows.map(|row| row.map(|(k, v)| (k[skip..].to_vec(), v.to_vec()))).collect()
+            rows.map(|row| row.map(|(k, v)| (k[skip..].to_vec(), v.to_vec())))
+                .collect()
         })
     }
 
@@ -257,7 +279,10 @@ impl Kv for SledKv {
         check_table(table)?;
         let skip = table.len() + 1;
         self.with(|db| {
-            let row = db.range(full_key(table, b"")..table_end(table)).next_back().transpose()?;
+            let row = db
+                .range(full_key(table, b"")..table_end(table))
+                .next_back()
+                .transpose()?;
             Ok(row.map(|(k, v)| (k[skip..].to_vec(), v.to_vec())))
         })
     }
@@ -268,13 +293,17 @@ impl Kv for SledKv {
             let mut changes = sled::Batch::default();
             for op in &ops {
                 match op {
-                    Op::Put { table, key, value } => changes.insert(full_key(table, key), &value[..]),
+                    Op::Put { table, key, value } => {
+                        changes.insert(full_key(table, key), &value[..])
+                    }
                     Op::Delete { table, key } => changes.remove(full_key(table, key)),
                     Op::Clear { table } => {
                         // Puts earlier in this batch are not in the tree yet, but are cleared too.
                         for earlier in &ops {
                             match earlier {
-                                Op::Put { table: t, key, .. } if t == table => changes.remove(full_key(t, key)),
+                                Op::Put { table: t, key, .. } if t == table => {
+                                    changes.remove(full_key(t, key))
+                                }
                                 _ => {}
                             }
                             if std::ptr::eq(earlier, op) {
@@ -301,7 +330,9 @@ impl Kv for SledKv {
         row: &mut dyn FnMut(&str, &[u8], &[u8]) -> io::Result<()>,
     ) -> Result<(), StoreError> {
         // sled has no snapshots, so the rows are copied first; this engine holds little data.
-        let rows = tables.iter().map(|t| self.scan(t, Bound::Unbounded, Bound::Unbounded, usize::MAX));
+        let rows = tables
+            .iter()
+            .map(|t| self.scan(t, Bound::Unbounded, Bound::Unbounded, usize::MAX));
         let rows = rows.collect::<Result<Vec<_>, _>>()?;
         for (table, rows) in tables.iter().zip(rows) {
             for (key, value) in rows {
@@ -316,6 +347,9 @@ impl Kv for SledKv {
     }
 
     fn drops_writes(&self) -> bool {
-        matches!(*self.state.read().unwrap_or_else(PoisonError::into_inner), SledState::Unavailable(_))
+        matches!(
+            *self.state.read().unwrap_or_else(PoisonError::into_inner),
+            SledState::Unavailable(_)
+        )
     }
 }

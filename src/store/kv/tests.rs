@@ -23,13 +23,21 @@ enum Change {
 const TABLES: [&str; 3] = ["a", "ab", "b"];
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    let end = proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(0x61), Just(0xff)], 0..4);
+    let end = proptest::collection::vec(
+        prop_oneof![Just(0u8), Just(1), Just(0x61), Just(0xff)],
+        0..4,
+    );
     // A buffer compares the first 16 bytes as two numbers.
-    (prop_oneof![4 => Just(0), 1 => Just(7), 2 => Just(15)], end).prop_map(|(same, end)| [vec![1; same], end].concat())
+    (prop_oneof![4 => Just(0), 1 => Just(7), 2 => Just(15)], end)
+        .prop_map(|(same, end)| [vec![1; same], end].concat())
 }
 
 fn bound() -> impl Strategy<Value = Bound<Vec<u8>>> {
-    prop_oneof![Just(Bound::Unbounded), key().prop_map(Bound::Included), key().prop_map(Bound::Excluded)]
+    prop_oneof![
+        Just(Bound::Unbounded),
+        key().prop_map(Bound::Included),
+        key().prop_map(Bound::Excluded)
+    ]
 }
 
 fn change() -> impl Strategy<Value = Change> {
@@ -82,7 +90,11 @@ fn conforms(steps: &[Step], open: &dyn Fn() -> Box<dyn Kv>) {
         let engine = kv.as_deref().unwrap();
         match step {
             Step::Commit(changes, now) => {
-                let durability = if *now { Durability::Immediate } else { Durability::Lazy };
+                let durability = if *now {
+                    Durability::Immediate
+                } else {
+                    Durability::Lazy
+                };
                 model.commit(batch(changes), durability).unwrap();
                 engine.commit(batch(changes), durability).unwrap();
             }
@@ -184,13 +196,22 @@ fn readers_see_whole_lazy_commits_while_buffers_are_written() {
     let dir = tempfile::tempdir().unwrap();
     let kv = buffered(&dir.path().join("x.redb"));
     let end_of = |keys: Vec<Vec<u8>>| {
-        let numbers: Vec<_> = keys.into_iter().map(|key| u32::from_be_bytes(key.try_into().unwrap())).collect();
+        let numbers: Vec<_> = keys
+            .into_iter()
+            .map(|key| u32::from_be_bytes(key.try_into().unwrap()))
+            .collect();
         let end = numbers.last().map_or(0, |last| last + 1);
         assert_eq!(numbers, Vec::from_iter(end.saturating_sub(WINDOW)..end));
         end
     };
     let scanned = |kv: &dyn Kv| {
-        end_of(kv.scan("a", Bound::Unbounded, Bound::Unbounded, 99).unwrap().into_iter().map(|row| row.0).collect())
+        end_of(
+            kv.scan("a", Bound::Unbounded, Bound::Unbounded, 99)
+                .unwrap()
+                .into_iter()
+                .map(|row| row.0)
+                .collect(),
+        )
     };
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -222,9 +243,15 @@ fn bad_names_and_sizes_are_refused_whole() {
     let kv = MemoryKv::new();
     let mut batch = one(b"k", b"v");
     batch.put("no spaces", b"k".to_vec(), b"v".to_vec());
-    assert!(matches!(kv.commit(batch, Durability::Lazy), Err(StoreError::Invalid { .. })));
+    assert!(matches!(
+        kv.commit(batch, Durability::Lazy),
+        Err(StoreError::Invalid { .. })
+    ));
     assert_eq!(kv.get("a", b"k").unwrap(), None);
-    assert!(kv.commit(one(&[0; MAX_KEY_BYTES + 1], b""), Durability::Lazy).is_err());
+    assert!(
+        kv.commit(one(&[0; MAX_KEY_BYTES + 1], b""), Durability::Lazy)
+            .is_err()
+    );
 }
 
 #[test]
@@ -249,11 +276,15 @@ fn a_damaged_journal_is_reported_and_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let (redb, journal) = (dir.path().join("x.redb"), dir.path().join("x.journal"));
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
-    kv.commit(one(b"first", b"1"), Durability::Immediate).unwrap();
-    kv.commit(one(b"second", b"1"), Durability::Immediate).unwrap();
+    kv.commit(one(b"first", b"1"), Durability::Immediate)
+        .unwrap();
+    kv.commit(one(b"second", b"1"), Durability::Immediate)
+        .unwrap();
     kv.check().unwrap();
-    kv.commit(one(b"third", b"1"), Durability::Immediate).unwrap();
-    kv.commit(one(b"fourth", b"1"), Durability::Immediate).unwrap();
+    kv.commit(one(b"third", b"1"), Durability::Immediate)
+        .unwrap();
+    kv.commit(one(b"fourth", b"1"), Durability::Immediate)
+        .unwrap();
     let mut bytes = fs::read(&journal).unwrap();
     bytes[30] ^= 4;
     fs::write(&journal, &bytes).unwrap();
@@ -262,13 +293,23 @@ fn a_damaged_journal_is_reported_and_replaced() {
     fs::create_dir(&copy).unwrap();
     fs::copy(&redb, copy.join("x.redb")).unwrap();
     fs::copy(&journal, copy.join("x.journal")).unwrap();
-    let refused = RedbKv::journaled(&copy.join("x.redb"), 1 << 20, None).err().unwrap().to_string();
-    assert!(refused.contains("x.journal") && refused.contains("backup"), "{refused}");
+    let refused = RedbKv::journaled(&copy.join("x.redb"), 1 << 20, None)
+        .err()
+        .unwrap()
+        .to_string();
+    assert!(
+        refused.contains("x.journal") && refused.contains("backup"),
+        "{refused}"
+    );
     // The running process has them in memory.
     let named = kv.check().unwrap_err().to_string();
-    assert!(named.contains("x.journal") && named.contains("nothing is lost"), "{named}");
+    assert!(
+        named.contains("x.journal") && named.contains("nothing is lost"),
+        "{named}"
+    );
     kv.check().unwrap();
-    kv.commit(one(b"fifth", b"1"), Durability::Immediate).unwrap();
+    kv.commit(one(b"fifth", b"1"), Durability::Immediate)
+        .unwrap();
     drop(kv);
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
     for key in [&b"first"[..], b"second", b"third", b"fourth", b"fifth"] {
@@ -281,7 +322,8 @@ fn redb_works_without_a_writable_journal() {
     let dir = tempfile::tempdir().unwrap();
     let (redb, journal) = (dir.path().join("x.redb"), dir.path().join("x.journal"));
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
-    kv.commit(one(b"before", b"1"), Durability::Immediate).unwrap();
+    kv.commit(one(b"before", b"1"), Durability::Immediate)
+        .unwrap();
     kv.journal().unwrap().fail(&journal);
     for key in [&b"first"[..], b"second"] {
         kv.commit(one(key, b"1"), Durability::Immediate).unwrap();
@@ -299,13 +341,27 @@ fn an_interrupted_redb_file_is_recreated_and_a_foreign_one_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("repo.redb");
     // An interrupted creation by redb: the file has its length, but no header.
-    for (name, len) in [("repo.redb.tmp", 1 << 20), ("repo.redb.tmp", 0), ("repo.redb", 0)] {
+    for (name, len) in [
+        ("repo.redb.tmp", 1 << 20),
+        ("repo.redb.tmp", 0),
+        ("repo.redb", 0),
+    ] {
         fs::write(dir.path().join(name), vec![0; len]).unwrap();
         let kv = RedbKv::open(&path, 1 << 20, None).unwrap();
         kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
         drop(kv);
-        assert!(RedbKv::open(&path, 1 << 20, None).unwrap().get("a", b"k").unwrap().is_some());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left beside it");
+        assert!(
+            RedbKv::open(&path, 1 << 20, None)
+                .unwrap()
+                .get("a", b"k")
+                .unwrap()
+                .is_some()
+        );
+        assert_eq!(
+            fs::read_dir(dir.path()).unwrap().count(),
+            1,
+            "nothing is left beside it"
+        );
         fs::remove_file(&path).unwrap();
     }
     fs::write(&path, vec![7; 1 << 20]).unwrap();
@@ -336,7 +392,11 @@ fn a_sled_folder_that_cannot_be_created_acts_as_an_empty_store() {
     kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
     assert_eq!(kv.get("a", b"k").unwrap(), None);
     assert_eq!(kv.last("a").unwrap(), None);
-    assert!(kv.scan("a", Bound::Unbounded, Bound::Unbounded, 9).unwrap().is_empty());
+    assert!(
+        kv.scan("a", Bound::Unbounded, Bound::Unbounded, 9)
+            .unwrap()
+            .is_empty()
+    );
     kv.sync().unwrap();
     // As if the retry interval had passed.
     fs::remove_file(&file).unwrap();
@@ -352,7 +412,9 @@ fn a_damaged_sled_folder_is_never_fatal() {
     println!("seed {seed}");
     let mut random = seed;
     let mut next = move || {
-        random = random.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        random = random
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         random >> 33
     };
     for round in 0..12 {
@@ -360,7 +422,8 @@ fn a_damaged_sled_folder_is_never_fatal() {
         let path = dir.path().join("soft");
         let kv = SledKv::open(&path, 1 << 20, None);
         for i in 0..400u32 {
-            kv.commit(one(&i.to_be_bytes(), &[7; 200]), Durability::Lazy).unwrap();
+            kv.commit(one(&i.to_be_bytes(), &[7; 200]), Durability::Lazy)
+                .unwrap();
         }
         drop(kv);
         for entry in fs::read_dir(&path).unwrap() {
@@ -401,14 +464,19 @@ fn a_redb_file_opens_without_a_full_scan_after_a_crash() {
             true => RedbKv::journaled(&path, 1 << 20, None).unwrap(),
             false => RedbKv::open(&path, 1 << 20, None).unwrap(),
         };
-        for (n, durability) in [Durability::Lazy, Durability::Immediate, Durability::Lazy].into_iter().enumerate() {
+        for (n, durability) in [Durability::Lazy, Durability::Immediate, Durability::Lazy]
+            .into_iter()
+            .enumerate()
+        {
             let mut batch = Batch::new();
             batch.put("pins", format!("{n}").as_bytes(), vec![7; 10_000]);
             kv.commit(batch, durability).unwrap();
         }
         // The state after a crash at this point.
         std::fs::copy(&path, &copy).unwrap();
-        let opened = ::redb::Database::builder().set_repair_callback(::redb::RepairSession::abort).open(&copy);
+        let opened = ::redb::Database::builder()
+            .set_repair_callback(::redb::RepairSession::abort)
+            .open(&copy);
         assert!(opened.is_ok(), "journaled: {journaled}: {:?}", opened.err());
     }
 }
@@ -422,8 +490,15 @@ fn a_redb_file_counts_as_closed_only_after_its_close() {
     for _ in 0..2 {
         let kv = RedbKv::open(&path, 1 << 20, None).unwrap();
         assert!(!closed());
-        kv.commit(batch(&[Change::Put(0, vec![1], vec![2])]), Durability::Immediate).unwrap();
-        assert_eq!((kv.get(TABLES[0], &[1]).unwrap(), closed()), (Some(vec![2]), false));
+        kv.commit(
+            batch(&[Change::Put(0, vec![1], vec![2])]),
+            Durability::Immediate,
+        )
+        .unwrap();
+        assert_eq!(
+            (kv.get(TABLES[0], &[1]).unwrap(), closed()),
+            (Some(vec![2]), false)
+        );
         drop(kv);
         assert!(closed());
     }

@@ -27,7 +27,10 @@ impl Key {
         let length = bytes.len().min(padded.len());
         padded[..length].copy_from_slice(&bytes[..length]);
         let number = u128::from_be_bytes(padded);
-        Key { prefix: ((number >> 64) as u64, number as u64), bytes }
+        Key {
+            prefix: ((number >> 64) as u64, number as u64),
+            bytes,
+        }
     }
 }
 
@@ -61,7 +64,10 @@ impl Buffer {
                 Op::Delete { table, key } => (table, key, None),
                 Op::Clear { .. } => continue,
             };
-            self.rows.entry(table).or_default().insert(Key::new(key), value);
+            self.rows
+                .entry(table)
+                .or_default()
+                .insert(Key::new(key), value);
         }
     }
 
@@ -76,7 +82,10 @@ impl Buffer {
         range: (Bound<&[u8]>, Bound<&[u8]>),
         older: impl Iterator<Item = Result<KvPair, StoreError>>,
     ) -> impl Iterator<Item = Result<KvPair, StoreError>> {
-        let changes = self.rows.get(table).map(|rows| rows.range((range.0.map(Key::new), range.1.map(Key::new))));
+        let changes = self
+            .rows
+            .get(table)
+            .map(|rows| rows.range((range.0.map(Key::new), range.1.map(Key::new))));
         let (mut changes, mut older) = (changes.unwrap_or_default().peekable(), older.peekable());
         std::iter::from_fn(move || {
             while let Some(&(Key { bytes: key, .. }, value)) = changes.peek() {
@@ -157,8 +166,16 @@ pub(crate) struct WriteBehind {
 
 impl WriteBehind {
     pub(crate) fn new(redb: RedbKv, buffer_bytes: usize) -> Self {
-        let shared = Arc::new(Shared { redb, buffers: RwLock::default(), turn: Mutex::default() });
-        WriteBehind { shared, buffer_bytes, writer: Mutex::default() }
+        let shared = Arc::new(Shared {
+            redb,
+            buffers: RwLock::default(),
+            turn: Mutex::default(),
+        });
+        WriteBehind {
+            shared,
+            buffer_bytes,
+            writer: Mutex::default(),
+        }
     }
 
     fn join_writer(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
@@ -179,7 +196,10 @@ impl WriteBehind {
             }
         };
         // Without a thread the next rotation writes it.
-        *writer = thread::Builder::new().name("write-behind".into()).spawn(write).ok();
+        *writer = thread::Builder::new()
+            .name("write-behind".into())
+            .spawn(write)
+            .ok();
         Ok(())
     }
 }
@@ -196,20 +216,34 @@ impl Drop for WriteBehind {
 impl Kv for WriteBehind {
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let buffers = self.shared.buffers();
-        if let Some(value) = buffers.open.get(table, key).or_else(|| buffers.sealed.get(table, key)) {
+        if let Some(value) = buffers
+            .open
+            .get(table, key)
+            .or_else(|| buffers.sealed.get(table, key))
+        {
             return Ok(value.clone());
         }
         drop(buffers);
         self.shared.redb.get(table, key)
     }
 
-    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+    fn scan(
+        &self,
+        table: &str,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<KvPair>, StoreError> {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
         let (buffers, range) = (self.shared.buffers(), (from, to));
         let stored = self.shared.redb.rows(table, range)?;
-        buffers.open.over(table, range, buffers.sealed.over(table, range, stored)).take(limit).collect()
+        buffers
+            .open
+            .over(table, range, buffers.sealed.over(table, range, stored))
+            .take(limit)
+            .collect()
     }
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {

@@ -26,7 +26,11 @@ impl PinEvent {
             (PINS, None) => read_cid(key).ok().map(PinEvent::Removed),
             (HOLDS, _) if key.starts_with(OwnerKind::ClusterCopy.prefix().as_bytes()) => {
                 let cid = read_cid(key.splitn(2, |byte| *byte == 0).nth(1)?).ok()?;
-                Some(if value.is_some() { PinEvent::CopyAdded(cid) } else { PinEvent::CopyRemoved(cid) })
+                Some(if value.is_some() {
+                    PinEvent::CopyAdded(cid)
+                } else {
+                    PinEvent::CopyRemoved(cid)
+                })
             }
             _ => None,
         }
@@ -35,6 +39,9 @@ impl PinEvent {
 
 impl Pins {
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
-        self.group.events.get_or_init(|| broadcast::Sender::new(QUEUE)).subscribe()
+        self.group
+            .events
+            .get_or_init(|| broadcast::Sender::new(QUEUE))
+            .subscribe()
     }
 }

@@ -38,11 +38,18 @@ pub(super) struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     fn new(state: &'a dyn Kv) -> Self {
-        Transaction { state, changed: BTreeMap::new() }
+        Transaction {
+            state,
+            changed: BTreeMap::new(),
+        }
     }
 
     /// The value of a key.
-    pub(super) fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(super) fn get(
+        &self,
+        table: &'static str,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
         match self.changed.get(&(table, key.to_vec())) {
             Some(value) => Ok(value.clone()),
             None => self.state.get(table, key),
@@ -50,12 +57,28 @@ impl<'a> Transaction<'a> {
     }
 
     /// Keys in `from..to`, in no particular order.
-    pub(super) fn keys(&self, table: &'static str, from: &[u8], to: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
-        let rows = self.state.scan(table, Bound::Included(from), Bound::Excluded(to), usize::MAX)?;
+    pub(super) fn keys(
+        &self,
+        table: &'static str,
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        let rows = self.state.scan(
+            table,
+            Bound::Included(from),
+            Bound::Excluded(to),
+            usize::MAX,
+        )?;
         let mut keys: Vec<_> = rows.into_iter().map(|(key, _)| key).collect();
         keys.retain(|key| !self.changed.contains_key(&(table, key.clone())));
-        let pending = self.changed.range((table, from.to_vec())..(table, to.to_vec()));
-        keys.extend(pending.filter(|(_, value)| value.is_some()).map(|((_, key), _)| key.clone()));
+        let pending = self
+            .changed
+            .range((table, from.to_vec())..(table, to.to_vec()));
+        keys.extend(
+            pending
+                .filter(|(_, value)| value.is_some())
+                .map(|((_, key), _)| key.clone()),
+        );
         Ok(keys)
     }
 
@@ -70,7 +93,10 @@ impl<'a> Transaction<'a> {
     }
 
     fn events(&self) -> Vec<PinEvent> {
-        self.changed.iter().filter_map(|((table, key), value)| PinEvent::of_row(table, key, value.as_deref())).collect()
+        self.changed
+            .iter()
+            .filter_map(|((table, key), value)| PinEvent::of_row(table, key, value.as_deref()))
+            .collect()
     }
 
     fn commit(self) -> Result<(), StoreError> {
@@ -125,11 +151,17 @@ impl GroupCommit {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         // Owned by the change, which continues if the caller is dropped.
-        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| StoreError::Closed)?;
+        let permit = Arc::clone(&self.permits)
+            .acquire_owned()
+            .await
+            .map_err(|_| StoreError::Closed)?;
         // At most one change runs here, and only if the runtime has another worker, in case the disk blocks.
         let (quick, alone) = {
             let queue = self.lock();
-            (queue.quick && Handle::current().metrics().num_workers() > 1, queue.alone)
+            (
+                queue.quick && Handle::current().metrics().num_workers() > 1,
+                queue.alone,
+            )
         };
         if quick && alone.is_multiple_of(YIELD_EVERY) {
             // Lets other changes that are ready take their permits; else each would get a commit of its own.
@@ -154,7 +186,10 @@ impl GroupCommit {
 
     /// Commits all queued changes; returns whether more arrived meanwhile. Otherwise the writer has ended.
     fn commit_group(&self, on_runtime: bool) -> bool {
-        let mut idle = ResetOnPanic { group: self, ended: false };
+        let mut idle = ResetOnPanic {
+            group: self,
+            ended: false,
+        };
         let jobs = std::mem::take(&mut self.lock().waiting);
         let begun = time::now();
         let mut tx = Transaction::new(&*self.state);
@@ -163,7 +198,11 @@ impl GroupCommit {
         if writes && on_runtime {
             wake_another_worker();
         }
-        let events = self.events.get().filter(|to| to.receiver_count() > 0).map(|to| (to, tx.events()));
+        let events = self
+            .events
+            .get()
+            .filter(|to| to.receiver_count() > 0)
+            .map(|to| (to, tx.events()));
         let outcome = tx.commit();
         if let (Ok(()), Some((to, events))) = (&outcome, events) {
             events.into_iter().for_each(|event| drop(to.send(event)));
@@ -174,7 +213,11 @@ impl GroupCommit {
             if writes || !queue.measured {
                 (queue.quick, queue.measured) = (begun.elapsed() < QUICK, writes);
             }
-            queue.alone = if completions.len() == 1 { queue.alone + 1 } else { 0 };
+            queue.alone = if completions.len() == 1 {
+                queue.alone + 1
+            } else {
+                0
+            };
             queue.running = !queue.waiting.is_empty();
             queue.running
         };

@@ -13,7 +13,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{HOLDS, Owner, OwnerKind, Pins, damaged, group_commit::Transaction, hold_key, read_cid};
+use super::{
+    HOLDS, Owner, OwnerKind, Pins, damaged, group_commit::Transaction, hold_key, read_cid,
+};
 use crate::{
     base::{Cid, Codec, cbor, random, spawn_blocking, time},
     store::StoreError,
@@ -72,7 +74,12 @@ pub(crate) struct ListedRoot {
 
 impl ListedRoot {
     fn new(root: Cid, state: RootState) -> Self {
-        ListedRoot { root, state, since_ms: time::unix_ms(), stamp: random::u64() }
+        ListedRoot {
+            root,
+            state,
+            since_ms: time::unix_ms(),
+            stamp: random::u64(),
+        }
     }
 
     /// In milliseconds; 0 after the clock was set back.
@@ -98,14 +105,25 @@ impl Lists {
 
 impl Pins {
     /// Lists a stored root. Durable after [`Pins::save_lists`], which a daemon calls every second.
-    pub(crate) async fn list_root(&self, list: RootList, root: Cid, state: RootState) -> Result<(), StoreError> {
-        self.lists.pending().insert((list, root), Some(ListedRoot::new(root, state)));
+    pub(crate) async fn list_root(
+        &self,
+        list: RootList,
+        root: Cid,
+        state: RootState,
+    ) -> Result<(), StoreError> {
+        self.lists
+            .pending()
+            .insert((list, root), Some(ListedRoot::new(root, state)));
         if state == RootState::Leftover {
             self.lists.releases.fetch_add(1, Ordering::Relaxed);
         }
 
         let is_full = self.lists.pending().len() >= BATCH_ROWS;
-        if is_full { self.save_lists().await } else { Ok(()) }
+        if is_full {
+            self.save_lists().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Durably lists a root as released before its block is stored. After a crash, a block that no row leads to would
@@ -115,7 +133,8 @@ impl Pins {
             return Ok(());
         }
 
-        self.list_root(RootList::Released, root, RootState::Normal).await?;
+        self.list_root(RootList::Released, root, RootState::Normal)
+            .await?;
         self.save_lists().await
     }
 
@@ -123,9 +142,13 @@ impl Pins {
     pub(crate) fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
         // The row of a pinned upload tells `unpin` that it was given to the cluster.
         if self.get(&root)?.is_none() {
-            self.lists.pending().insert((RootList::Released, root), None);
+            self.lists
+                .pending()
+                .insert((RootList::Released, root), None);
         }
-        self.lists.pending().insert((RootList::Inherited, root), None);
+        self.lists
+            .pending()
+            .insert((RootList::Inherited, root), None);
         Ok(())
     }
 
@@ -144,7 +167,10 @@ impl Pins {
 
     /// Whether a list has no saved row.
     pub(crate) fn is_list_empty(&self, list: RootList) -> Result<bool, StoreError> {
-        Ok(self.state.scan(list.table(), Bound::Unbounded, Bound::Unbounded, 1)?.is_empty())
+        Ok(self
+            .state
+            .scan(list.table(), Bound::Unbounded, Bound::Unbounded, 1)?
+            .is_empty())
     }
 
     /// Whether a list has a saved row of `root`.
@@ -158,7 +184,12 @@ impl Pins {
             return Ok(pending.is_some_and(|row| row.state == RootState::Leftover));
         }
 
-        let Some(saved) = self.state.get(RootList::Released.table(), &root.to_bytes())? else { return Ok(false) };
+        let Some(saved) = self
+            .state
+            .get(RootList::Released.table(), &root.to_bytes())?
+        else {
+            return Ok(false);
+        };
         let row: ListedRoot = cbor::from_slice(&saved, MAX_ROW_BYTES).map_err(damaged)?;
         Ok(row.state == RootState::Leftover)
     }
@@ -175,14 +206,23 @@ impl Pins {
         let state = Arc::clone(&self.state);
         let read = move || -> Result<Vec<ListedRoot>, StoreError> {
             let rows = state.scan(list.table(), Bound::Unbounded, Bound::Unbounded, usize::MAX)?;
-            rows.iter().map(|(_, value)| cbor::from_slice(value, MAX_ROW_BYTES).map_err(damaged)).collect()
+            rows.iter()
+                .map(|(_, value)| cbor::from_slice(value, MAX_ROW_BYTES).map_err(damaged))
+                .collect()
         };
         spawn_blocking(read).await.map_err(|_| StoreError::Closed)?
     }
 
     /// Removes those of these rows that have not changed since they were read.
-    pub(crate) async fn unlist(&self, list: RootList, rows: &[ListedRoot]) -> Result<(), StoreError> {
-        self.change_unchanged(list, rows, move |tx, root| tx.delete(list.table(), root.to_bytes())).await
+    pub(crate) async fn unlist(
+        &self,
+        list: RootList,
+        rows: &[ListedRoot],
+    ) -> Result<(), StoreError> {
+        self.change_unchanged(list, rows, move |tx, root| {
+            tx.delete(list.table(), root.to_bytes())
+        })
+        .await
     }
 
     /// Ends the holds of `owner`, and lists their roots as released in the same commit.
@@ -192,10 +232,17 @@ impl Pins {
 
         self.change_lists(move |tx| {
             let keys = tx.keys(HOLDS, &from, &to)?;
-            let roots = keys.iter().map(|key| read_cid(&key[from.len()..])).collect::<Result<Vec<_>, _>>()?;
+            let roots = keys
+                .iter()
+                .map(|key| read_cid(&key[from.len()..]))
+                .collect::<Result<Vec<_>, _>>()?;
             for (key, root) in keys.into_iter().zip(roots) {
                 tx.delete(HOLDS, key);
-                put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+                put(
+                    tx,
+                    RootList::Released,
+                    ListedRoot::new(root, RootState::Normal),
+                );
             }
             Ok(())
         })
@@ -216,7 +263,10 @@ impl Pins {
 
     /// Holds roots whose pins are about to be proposed. The caller has guards on them.
     pub(crate) async fn hold_uploads(&self, roots: &[Cid]) -> Result<Vec<ListedRoot>, StoreError> {
-        let rows: Vec<_> = roots.iter().map(|root| ListedRoot::new(*root, RootState::Proposed)).collect();
+        let rows: Vec<_> = roots
+            .iter()
+            .map(|root| ListedRoot::new(*root, RootState::Proposed))
+            .collect();
 
         self.change_lists(move |tx| {
             for row in &rows {
@@ -232,7 +282,11 @@ impl Pins {
     pub(crate) async fn confirm_uploads(&self, rows: &[ListedRoot]) -> Result<(), StoreError> {
         self.change_unchanged(RootList::Uploads, rows, |tx, root| {
             hand_over_in(tx, root);
-            put(tx, RootList::Uploads, ListedRoot::new(root, RootState::Normal));
+            put(
+                tx,
+                RootList::Uploads,
+                ListedRoot::new(root, RootState::Normal),
+            );
         })
         .await
     }
@@ -240,14 +294,20 @@ impl Pins {
     /// Ends the holds of uploads. One that was only proposed stays the user's own.
     pub(crate) async fn release_uploads(&self, rows: Vec<ListedRoot>) -> Result<(), StoreError> {
         let count = rows.len() as u64;
-        let (proposed, given): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.state == RootState::Proposed);
+        let (proposed, given): (Vec<_>, Vec<_>) = rows
+            .into_iter()
+            .partition(|row| row.state == RootState::Proposed);
 
         for (rows, is_given) in [(proposed, false), (given, true)] {
             self.change_unchanged(RootList::Uploads, &rows, move |tx, root| {
                 tx.delete(HOLDS, upload_key(&root));
                 tx.delete(RootList::Uploads.table(), root.to_bytes());
                 if is_given {
-                    put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+                    put(
+                        tx,
+                        RootList::Released,
+                        ListedRoot::new(root, RootState::Normal),
+                    );
                 }
             })
             .await?;
@@ -260,12 +320,18 @@ impl Pins {
     /// The name of the cluster's log under which this node got its content; `None` outside a cluster.
     pub(crate) fn history(&self) -> Result<Option<String>, StoreError> {
         let stored = self.state.get(HISTORY.0, HISTORY.1)?;
-        stored.map(|bytes| String::from_utf8(bytes).map_err(damaged)).transpose()
+        stored
+            .map(|bytes| String::from_utf8(bytes).map_err(damaged))
+            .transpose()
     }
 
     /// Adopts a log. If it is another than before, all content of the cluster becomes [`RootList::Inherited`].
     /// The name is written last, so that a crash repeats the work.
-    pub(crate) async fn adopt_history(&self, history: Option<String>, was_restored: bool) -> Result<(), StoreError> {
+    pub(crate) async fn adopt_history(
+        &self,
+        history: Option<String>,
+        was_restored: bool,
+    ) -> Result<(), StoreError> {
         let known = self.history()?;
         if known == history {
             return Ok(());
@@ -282,16 +348,24 @@ impl Pins {
         let mut roots = Vec::new();
         for kind in kinds {
             let pins = self.clone();
-            let holds = spawn_blocking(move || pins.holds_of(kind)).await.map_err(|_| StoreError::Closed)??;
+            let holds = spawn_blocking(move || pins.holds_of(kind))
+                .await
+                .map_err(|_| StoreError::Closed)??;
             roots.extend(holds.into_iter().map(|hold| hold.root));
         }
         if is_all_in_doubt {
             let released = self.listed(RootList::Released).await?;
-            roots.extend(released.iter().filter(|row| row.state != RootState::Leftover).map(|row| row.root));
+            roots.extend(
+                released
+                    .iter()
+                    .filter(|row| row.state != RootState::Leftover)
+                    .map(|row| row.root),
+            );
         }
 
         for root in roots {
-            self.list_root(RootList::Inherited, root, RootState::Normal).await?;
+            self.list_root(RootList::Inherited, root, RootState::Normal)
+                .await?;
         }
         self.change_lists(move |tx| {
             match history {
@@ -350,18 +424,34 @@ impl Pins {
 
 /// Lists the root of a removed pin as the user's own, unless it was given to the cluster.
 pub(super) fn list_unpinned(tx: &mut Transaction<'_>, root: Cid) {
-    let is_given = matches!(tx.get(RootList::Released.table(), &root.to_bytes()), Ok(Some(_)));
-    let list = if is_given { RootList::Released } else { RootList::Own };
+    let is_given = matches!(
+        tx.get(RootList::Released.table(), &root.to_bytes()),
+        Ok(Some(_))
+    );
+    let list = if is_given {
+        RootList::Released
+    } else {
+        RootList::Own
+    };
     put(tx, list, ListedRoot::new(root, RootState::Normal));
 }
 
 fn hand_over_in(tx: &mut Transaction<'_>, root: Cid) {
-    let v0 = Cid::new_v0(*root.hash()).ok().filter(|_| root.codec() == Codec::DagPb.code());
-    for version in v0.into_iter().chain([Cid::new_v1(root.codec(), *root.hash())]) {
+    let v0 = Cid::new_v0(*root.hash())
+        .ok()
+        .filter(|_| root.codec() == Codec::DagPb.code());
+    for version in v0
+        .into_iter()
+        .chain([Cid::new_v1(root.codec(), *root.hash())])
+    {
         tx.delete(RootList::Own.table(), version.to_bytes());
         tx.delete(RootList::Inherited.table(), version.to_bytes());
     }
-    put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+    put(
+        tx,
+        RootList::Released,
+        ListedRoot::new(root, RootState::Normal),
+    );
 }
 
 fn may_list(tx: &Transaction<'_>, list: RootList, root: &Cid) -> bool {
@@ -373,5 +463,8 @@ fn put(tx: &mut Transaction<'_>, list: RootList, row: ListedRoot) {
 }
 
 fn upload_key(root: &Cid) -> Vec<u8> {
-    hold_key(&Owner::new(OwnerKind::Upload, "cluster").key(), &root.to_bytes())
+    hold_key(
+        &Owner::new(OwnerKind::Upload, "cluster").key(),
+        &root.to_bytes(),
+    )
 }

@@ -88,14 +88,21 @@ impl Pins {
 
     /// Pins `cid`; false if nothing changed. A recursive pin replaces a direct one, but not the reverse. Pinning again
     /// without a name keeps the name.
-    pub async fn add(&self, cid: &Cid, kind: PinKind, name: Option<String>) -> Result<bool, StoreError> {
+    pub async fn add(
+        &self,
+        cid: &Cid,
+        kind: PinKind,
+        name: Option<String>,
+    ) -> Result<bool, StoreError> {
         check_name(name.as_deref())?;
         let cid = *cid;
         self.add_root(&cid, move |tx| {
             let old = pin_in(tx, &cid)?;
             if let Some(old) = &old {
                 if old.kind == PinKind::Recursive && kind == PinKind::Direct {
-                    return Err(StoreError::PinnedRecursively { cid: cid.to_string() });
+                    return Err(StoreError::PinnedRecursively {
+                        cid: cid.to_string(),
+                    });
                 }
                 if old.kind == kind && (name.is_none() || old.name == name) {
                     return Ok(false);
@@ -106,7 +113,11 @@ impl Pins {
                 tx.delete(HOLDS, recovery_key(&cid));
             }
             let name = name.or_else(|| old.and_then(|old| old.name));
-            tx.put(PINS, cid.to_bytes(), cbor::to_vec(&PinRecord { kind, name }));
+            tx.put(
+                PINS,
+                cid.to_bytes(),
+                cbor::to_vec(&PinRecord { kind, name }),
+            );
             Ok(true)
         })
         .await
@@ -120,7 +131,10 @@ impl Pins {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let under_way = self.under_way(cid);
-        let (done, _) = self.group.change(move |tx| Ok((run(tx)?, under_way))).await?;
+        let (done, _) = self
+            .group
+            .change(move |tx| Ok((run(tx)?, under_way)))
+            .await?;
         Ok(done)
     }
 
@@ -130,15 +144,22 @@ impl Pins {
     }
 
     /// Removes all these pins or none; returns the first CID that has no such pin.
-    pub async fn remove_all(&self, cids: Vec<Cid>, kind: Option<PinKind>) -> Result<Option<Cid>, StoreError> {
+    pub async fn remove_all(
+        &self,
+        cids: Vec<Cid>,
+        kind: Option<PinKind>,
+    ) -> Result<Option<Cid>, StoreError> {
         self.group
             .change(move |tx| {
                 let mut recovered = Vec::new();
                 for cid in &cids {
                     // The hold of a recovery stands for the recursive pin that it could not make.
-                    if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(cid))?.is_some() {
+                    if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(cid))?.is_some()
+                    {
                         recovered.push(recovery_key(cid));
-                    } else if pin_in(tx, cid)?.is_none_or(|old| kind.is_some_and(|kind| kind != old.kind)) {
+                    } else if pin_in(tx, cid)?
+                        .is_none_or(|old| kind.is_some_and(|kind| kind != old.kind))
+                    {
                         return Ok(Some(*cid));
                     }
                 }
@@ -162,15 +183,26 @@ impl Pins {
                 Ok(pin_in(tx, cid)?.filter(|pin| pin.kind == PinKind::Recursive))
             };
             let Some(old) = recursive(&from)? else {
-                return Err(StoreError::UpdateFrom { cid: from.to_string() });
+                return Err(StoreError::UpdateFrom {
+                    cid: from.to_string(),
+                });
             };
             if from == to {
                 return Ok(());
             }
             if recursive(&to)?.is_some() {
-                return Err(StoreError::UpdateTo { cid: to.to_string() });
+                return Err(StoreError::UpdateTo {
+                    cid: to.to_string(),
+                });
             }
-            tx.put(PINS, to.to_bytes(), cbor::to_vec(&PinRecord { kind: PinKind::Recursive, name: old.name }));
+            tx.put(
+                PINS,
+                to.to_bytes(),
+                cbor::to_vec(&PinRecord {
+                    kind: PinKind::Recursive,
+                    name: old.name,
+                }),
+            );
             if unpin {
                 tx.delete(PINS, from.to_bytes());
                 lists::list_unpinned(tx, from);
@@ -193,7 +225,9 @@ impl Pins {
 
     /// The pin of `cid`.
     pub fn get(&self, cid: &Cid) -> Result<Option<Pin>, StoreError> {
-        let Some(bytes) = self.state.get(PINS, &cid.to_bytes())? else { return Ok(None) };
+        let Some(bytes) = self.state.get(PINS, &cid.to_bytes())? else {
+            return Ok(None);
+        };
         pin(*cid, &bytes).map(Some)
     }
 
@@ -202,7 +236,9 @@ impl Pins {
         let after = after.map(Cid::to_bytes);
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.state.scan(PINS, from, Bound::Unbounded, limit)?;
-        rows.into_iter().map(|(key, value)| pin(read_cid(&key)?, &value)).collect()
+        rows.into_iter()
+            .map(|(key, value)| pin(read_cid(&key)?, &value))
+            .collect()
     }
 
     /// Protects `cid` and everything below it on behalf of `owner`, such as `task:<id>:<fence>`. An owner may hold
@@ -217,7 +253,12 @@ impl Pins {
     }
 
     /// As [`Pins::hold_for`]; the same commit removes all holds of `former`, another owner.
-    pub(crate) async fn hold_instead(&self, owner: &Owner, cid: &Cid, former: Option<Owner>) -> Result<(), StoreError> {
+    pub(crate) async fn hold_instead(
+        &self,
+        owner: &Owner,
+        cid: &Cid,
+        former: Option<Owner>,
+    ) -> Result<(), StoreError> {
         let owner = &owner.key();
         if owner.is_empty() || owner.len() > MAX_OWNER_BYTES || owner.contains('\0') {
             return Err(StoreError::Invalid {
@@ -239,7 +280,10 @@ impl Pins {
 
     /// Whether `owner` holds `cid`.
     pub(crate) fn is_held(&self, owner: &Owner, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(self.state.get(HOLDS, &hold_key(&owner.key(), &cid.to_bytes()))?.is_some())
+        Ok(self
+            .state
+            .get(HOLDS, &hold_key(&owner.key(), &cid.to_bytes()))?
+            .is_some())
     }
 
     /// Removes all holds of `owner`, if any.
@@ -260,7 +304,11 @@ impl Pins {
         let holds = self.holds_of(kind)?;
         for part in holds.chunks(AT_ONCE) {
             try_join_all(part.iter().map(|hold| async move {
-                let name = if self.get(&hold.root)?.is_none() { hold.owner.pin_name() } else { None };
+                let name = if self.get(&hold.root)?.is_none() {
+                    hold.owner.pin_name()
+                } else {
+                    None
+                };
                 self.add(&hold.root, PinKind::Recursive, name).await
             }))
             .await?;
@@ -291,18 +339,31 @@ impl Pins {
         debug_assert!(kind.is_none_or(|kind| !kind.prefix().is_empty()));
         let after = after.map(|hold| hold_key(&hold.owner.key(), &hold.root.to_bytes()));
         let rows = self.hold_rows(kind.map_or("", OwnerKind::prefix), after, limit)?;
-        Ok(rows.into_iter().map(|(owner, root)| Hold::new(Owner::from_key(&owner), root)).collect())
+        Ok(rows
+            .into_iter()
+            .map(|(owner, root)| Hold::new(Owner::from_key(&owner), root))
+            .collect())
     }
 
-    fn hold_rows(&self, prefix: &str, after: Option<Vec<u8>>, limit: usize) -> Result<Vec<(String, Cid)>, StoreError> {
-        let from = after.as_deref().map_or(Bound::Included(prefix.as_bytes()), Bound::Excluded);
+    fn hold_rows(
+        &self,
+        prefix: &str,
+        after: Option<Vec<u8>>,
+        limit: usize,
+    ) -> Result<Vec<(String, Cid)>, StoreError> {
+        let from = after
+            .as_deref()
+            .map_or(Bound::Included(prefix.as_bytes()), Bound::Excluded);
         let mut to = prefix.as_bytes().to_vec();
         // No byte of UTF-8 is 0xff.
         to.push(0xff);
         let rows = self.state.scan(HOLDS, from, Bound::Excluded(&to), limit)?;
         rows.into_iter()
             .map(|(key, _)| {
-                let at = key.iter().position(|&b| b == 0).ok_or_else(|| damaged("a hold without an owner"))?;
+                let at = key
+                    .iter()
+                    .position(|&b| b == 0)
+                    .ok_or_else(|| damaged("a hold without an owner"))?;
                 let owner = String::from_utf8(key[..at].to_vec()).map_err(damaged)?;
                 Ok((owner, read_cid(&key[at + 1..])?))
             })
@@ -329,12 +390,16 @@ pub fn check_name(name: Option<&str>) -> Result<(), StoreError> {
 }
 
 fn pin_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<Pin>, StoreError> {
-    tx.get(PINS, &cid.to_bytes())?.map(|bytes| pin(*cid, &bytes)).transpose()
+    tx.get(PINS, &cid.to_bytes())?
+        .map(|bytes| pin(*cid, &bytes))
+        .transpose()
 }
 
 fn release_in(tx: &mut Transaction<'_>, owner: &str) -> Result<(), StoreError> {
     let (from, to) = (hold_key(owner, b""), [owner.as_bytes(), &[1]].concat());
-    tx.keys(HOLDS, &from, &to)?.into_iter().for_each(|key| tx.delete(HOLDS, key));
+    tx.keys(HOLDS, &from, &to)?
+        .into_iter()
+        .for_each(|key| tx.delete(HOLDS, key));
     Ok(())
 }
 
@@ -349,7 +414,11 @@ fn hold_key(owner: &str, cid: &[u8]) -> Vec<u8> {
 
 fn pin(cid: Cid, bytes: &[u8]) -> Result<Pin, StoreError> {
     let record: PinRecord = cbor::from_slice(bytes, 4096).map_err(damaged)?;
-    Ok(Pin { cid, kind: record.kind, name: record.name })
+    Ok(Pin {
+        cid,
+        kind: record.kind,
+        name: record.name,
+    })
 }
 
 fn read_cid(bytes: &[u8]) -> Result<Cid, StoreError> {
@@ -357,15 +426,27 @@ fn read_cid(bytes: &[u8]) -> Result<Cid, StoreError> {
 }
 
 fn damaged(reason: impl ToString) -> StoreError {
-    StoreError::Damaged { what: "the table of pins".into(), offset: 0, reason: reason.to_string() }
+    StoreError::Damaged {
+        what: "the table of pins".into(),
+        offset: 0,
+        reason: reason.to_string(),
+    }
 }
 
 /// Fuzz target: a pin's row can be decoded and encoded again.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(row: &[u8]) {
-    let Ok(found) = pin(Cid::default(), row) else { return };
-    let again = cbor::to_vec(&PinRecord { kind: found.kind, name: found.name.clone() });
-    assert_eq!(pin(Cid::default(), &again).expect("what was written is read"), found);
+    let Ok(found) = pin(Cid::default(), row) else {
+        return;
+    };
+    let again = cbor::to_vec(&PinRecord {
+        kind: found.kind,
+        name: found.name.clone(),
+    });
+    assert_eq!(
+        pin(Cid::default(), &again).expect("what was written is read"),
+        found
+    );
 }
 
 #[allow(deprecated)]

@@ -83,7 +83,10 @@ impl OwnerKind {
 
     /// Whether all blocks are stored before such a hold is made, so that a missing one is a loss.
     pub(crate) fn is_complete(self) -> bool {
-        !matches!(self, OwnerKind::Upload | OwnerKind::Recovery | OwnerKind::Files | OwnerKind::Operation)
+        !matches!(
+            self,
+            OwnerKind::Upload | OwnerKind::Recovery | OwnerKind::Files | OwnerKind::Operation
+        )
     }
 
     /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover these holds.
@@ -93,12 +96,18 @@ impl OwnerKind {
 
     /// Whether an export has the owner too. An import turns the other promises into pins.
     pub(crate) fn is_exported(self) -> bool {
-        matches!(self, OwnerKind::Request | OwnerKind::Version | OwnerKind::Library)
+        matches!(
+            self,
+            OwnerKind::Request | OwnerKind::Version | OwnerKind::Library
+        )
     }
 
     /// Whether such a hold ends with the work that made it.
     pub(crate) fn is_transient(self) -> bool {
-        matches!(self, OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation)
+        matches!(
+            self,
+            OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation
+        )
     }
 }
 
@@ -112,7 +121,10 @@ pub(crate) struct Owner {
 
 impl Owner {
     pub(crate) fn new(kind: OwnerKind, name: impl ToString) -> Owner {
-        Owner { kind, name: name.to_string() }
+        Owner {
+            kind,
+            name: name.to_string(),
+        }
     }
 
     /// The one owner of [`OwnerKind::Recovery`].
@@ -150,7 +162,11 @@ impl Owner {
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.kind.as_str().replace('_', " "))?;
-        if self.name.is_empty() { Ok(()) } else { write!(f, " {:?}", self.name) }
+        if self.name.is_empty() {
+            Ok(())
+        } else {
+            write!(f, " {:?}", self.name)
+        }
     }
 }
 
@@ -166,19 +182,34 @@ pub(crate) struct Hold {
 impl Hold {
     /// A hold on `root` and everything below it.
     pub(crate) fn new(owner: Owner, root: Cid) -> Hold {
-        Hold { owner, root, scope: PinKind::Recursive }
+        Hold {
+            owner,
+            root,
+            scope: PinKind::Recursive,
+        }
     }
 
     /// See [`Owner::pin_name`].
     pub(crate) fn to_pin(&self) -> Pin {
-        Pin { cid: self.root, kind: self.scope, name: self.owner.pin_name() }
+        Pin {
+            cid: self.root,
+            kind: self.scope,
+            name: self.owner.pin_name(),
+        }
     }
 }
 
 impl From<Pin> for Hold {
     fn from(pin: Pin) -> Hold {
-        let owner = Owner { kind: OwnerKind::Pin, name: pin.name.unwrap_or_default() };
-        Hold { owner, root: pin.cid, scope: pin.kind }
+        let owner = Owner {
+            kind: OwnerKind::Pin,
+            name: pin.name.unwrap_or_default(),
+        };
+        Hold {
+            owner,
+            root: pin.cid,
+            scope: pin.kind,
+        }
     }
 }
 

@@ -15,12 +15,25 @@ pub(super) struct TemporaryPins {
 
 impl TemporaryPins {
     pub(super) fn enter(self: &Arc<Self>, cid: Cid) -> TemporaryPin {
-        *self.counts.lock().unwrap_or_else(PoisonError::into_inner).entry(cid).or_default() += 1;
-        TemporaryPin { roots: Arc::clone(self), cid }
+        *self
+            .counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(cid)
+            .or_default() += 1;
+        TemporaryPin {
+            roots: Arc::clone(self),
+            cid,
+        }
     }
 
     pub(super) fn all(&self) -> Vec<Cid> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+        self.counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .keys()
+            .copied()
+            .collect()
     }
 }
 
@@ -33,7 +46,11 @@ pub struct TemporaryPin {
 
 impl Drop for TemporaryPin {
     fn drop(&mut self) {
-        let mut counts = self.roots.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self
+            .roots
+            .counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.cid) {
             *count -= 1;
             if *count == 0 {

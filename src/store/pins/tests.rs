@@ -13,7 +13,9 @@ use crate::{
 };
 
 fn cid(n: u8) -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()
+    *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+        .unwrap()
+        .cid()
 }
 
 fn pins() -> Pins {
@@ -23,11 +25,21 @@ fn pins() -> Pins {
 #[tokio::test]
 async fn pins_are_added_replaced_listed_and_removed() {
     let pins = pins();
-    assert!(pins.add(&cid(1), PinKind::Direct, Some("one".into())).await.unwrap());
+    assert!(
+        pins.add(&cid(1), PinKind::Direct, Some("one".into()))
+            .await
+            .unwrap()
+    );
     assert!(!pins.add(&cid(1), PinKind::Direct, None).await.unwrap());
-    assert_eq!(pins.get(&cid(1)).unwrap().unwrap().name.as_deref(), Some("one"));
+    assert_eq!(
+        pins.get(&cid(1)).unwrap().unwrap().name.as_deref(),
+        Some("one")
+    );
     assert!(pins.add(&cid(1), PinKind::Recursive, None).await.unwrap());
-    assert!(matches!(pins.add(&cid(1), PinKind::Direct, None).await, Err(StoreError::PinnedRecursively { .. })));
+    assert!(matches!(
+        pins.add(&cid(1), PinKind::Direct, None).await,
+        Err(StoreError::PinnedRecursively { .. })
+    ));
     assert!(!pins.remove(&cid(1), Some(PinKind::Direct)).await.unwrap());
     for n in 2..10 {
         pins.add(&cid(n), PinKind::Recursive, None).await.unwrap();
@@ -49,20 +61,34 @@ async fn pins_are_added_replaced_listed_and_removed() {
 #[tokio::test]
 async fn holds_of_one_owner_do_not_affect_others() {
     let pins = pins();
-    for (owner, n) in [("task:1:1", 1), ("task:1:1", 2), ("task:1:10", 1), ("cluster:x", 1), ("task:1:1", 1)] {
+    for (owner, n) in [
+        ("task:1:1", 1),
+        ("task:1:1", 2),
+        ("task:1:10", 1),
+        ("cluster:x", 1),
+        ("task:1:1", 1),
+    ] {
         pins.hold(owner, &cid(n)).await.unwrap();
     }
     assert_eq!(pins.holds("task:").unwrap().len(), 3);
     pins.release("task:1:1").await.unwrap();
     pins.release("task:1:1").await.unwrap();
-    assert_eq!(pins.holds("task:").unwrap(), [("task:1:10".to_owned(), cid(1))]);
+    assert_eq!(
+        pins.holds("task:").unwrap(),
+        [("task:1:10".to_owned(), cid(1))]
+    );
     assert_eq!(pins.holds("").unwrap().len(), 2);
     assert!(pins.hold("", &cid(1)).await.is_err());
 }
 
 #[tokio::test]
 async fn long_names_are_refused() {
-    assert!(pins().add(&cid(1), PinKind::Direct, Some("x".repeat(256))).await.is_err());
+    assert!(
+        pins()
+            .add(&cid(1), PinKind::Direct, Some("x".repeat(256)))
+            .await
+            .is_err()
+    );
 }
 
 /// An engine that passes the size of each commit to a function, which may block or fail it.
@@ -72,7 +98,10 @@ struct Gate<F> {
 }
 
 fn gated<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static>(pass: F) -> Pins {
-    Pins::new(Arc::new(Gate { inner: MemoryKv::new(), pass }))
+    Pins::new(Arc::new(Gate {
+        inner: MemoryKv::new(),
+        pass,
+    }))
 }
 
 impl<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static> Kv for Gate<F> {
@@ -94,7 +123,11 @@ impl<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static> Kv for Gate
         self.inner.last(table)
     }
 
-    fn commit(&self, batch: crate::store::Batch, durability: crate::store::Durability) -> Result<(), StoreError> {
+    fn commit(
+        &self,
+        batch: crate::store::Batch,
+        durability: crate::store::Durability,
+    ) -> Result<(), StoreError> {
         (self.pass)(batch.len())?;
         self.inner.commit(batch, durability)
     }
@@ -120,8 +153,15 @@ async fn concurrent_changes_share_the_next_sync() {
     let pass = Mutex::new(pass);
     let pins = gated(move |changes| {
         entered.send(changes).unwrap();
-        let full = || StoreError::Full { doing: "testing", source: std::io::Error::from_raw_os_error(28) };
-        if pass.lock().unwrap().recv().unwrap() { Ok(()) } else { Err(full()) }
+        let full = || StoreError::Full {
+            doing: "testing",
+            source: std::io::Error::from_raw_os_error(28),
+        };
+        if pass.lock().unwrap().recv().unwrap() {
+            Ok(())
+        } else {
+            Err(full())
+        }
     });
     let one = cid(1);
     let mut first = Box::pin(pins.add(&one, PinKind::Recursive, None));
@@ -129,7 +169,9 @@ async fn concurrent_changes_share_the_next_sync() {
     assert_eq!(commits.recv().unwrap(), 1);
     // The others queue up during the first sync; a change sees earlier changes of its group.
     let cids: Vec<Cid> = (2..102).map(cid).collect();
-    let mut rest = Box::pin(join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None))));
+    let mut rest = Box::pin(join_all(
+        cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None)),
+    ));
     assert!(rest.as_mut().now_or_never().is_none());
     let mut refused = Box::pin(async {
         pins.add(&cid(2), PinKind::Recursive, None).await.unwrap();
@@ -138,23 +180,40 @@ async fn concurrent_changes_share_the_next_sync() {
     assert!(refused.as_mut().now_or_never().is_none());
     go.send(true).unwrap();
     assert!(first.await.unwrap());
-    assert_eq!(commits.recv().unwrap(), 100, "one commit, in which the last change of a pin counts");
-    assert!(rest.as_mut().now_or_never().is_none(), "nothing is answered before it is synced");
+    assert_eq!(
+        commits.recv().unwrap(),
+        100,
+        "one commit, in which the last change of a pin counts"
+    );
+    assert!(
+        rest.as_mut().now_or_never().is_none(),
+        "nothing is answered before it is synced"
+    );
     go.send(true).unwrap();
     assert!(rest.await.into_iter().all(|new| new.unwrap()));
-    assert!(matches!(refused.await, Err(StoreError::PinnedRecursively { .. })));
+    assert!(matches!(
+        refused.await,
+        Err(StoreError::PinnedRecursively { .. })
+    ));
     assert_eq!(pins.list(None, 1000).unwrap().len(), 101);
 
     // A failed sync fails all changes of its group and no others.
     let all = [cid(200), cid(201)];
-    let mut failing = Box::pin(join_all(all.iter().map(|cid| pins.add(cid, PinKind::Direct, None))));
+    let mut failing = Box::pin(join_all(
+        all.iter().map(|cid| pins.add(cid, PinKind::Direct, None)),
+    ));
     assert!(failing.as_mut().now_or_never().is_none());
     let mut failed = 0;
     while failed < all.len() {
         failed += commits.recv().unwrap();
         go.send(false).unwrap();
     }
-    assert!(failing.await.into_iter().all(|new| matches!(new, Err(StoreError::Full { .. }))));
+    assert!(
+        failing
+            .await
+            .into_iter()
+            .all(|new| matches!(new, Err(StoreError::Full { .. })))
+    );
     assert_eq!(pins.get(&cid(200)).unwrap(), None);
     go.send(true).unwrap();
     assert!(pins.add(&cid(200), PinKind::Direct, None).await.unwrap());
@@ -172,20 +231,33 @@ async fn committed_here() -> usize {
         assert!(pins.add(&cid(n), PinKind::Recursive, None).await.unwrap());
     }
     let threads = threads.lock().unwrap();
-    assert_eq!((threads.len(), pins.list(None, 1000).unwrap().len()), (250, 250));
-    threads.iter().filter(|id| **id == std::thread::current().id()).count()
+    assert_eq!(
+        (threads.len(), pins.list(None, 1000).unwrap().len()),
+        (250, 250)
+    );
+    threads
+        .iter()
+        .filter(|id| **id == std::thread::current().id())
+        .count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fast_commits_run_on_the_callers_thread() {
     let here = committed_here().await;
-    assert!((1..250).contains(&here), "{here} of 250; how quick it is shows the first");
+    assert!(
+        (1..250).contains(&here),
+        "{here} of 250; how quick it is shows the first"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thread() {
     let (here, last_thread) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(None)));
-    let (counted, noted, caller) = (here.clone(), last_thread.clone(), std::thread::current().id());
+    let (counted, noted, caller) = (
+        here.clone(),
+        last_thread.clone(),
+        std::thread::current().id(),
+    );
     let pins = gated(move |_| {
         *counted.lock().unwrap() += usize::from(std::thread::current().id() == caller);
         *noted.lock().unwrap() = Some(std::thread::current().id());
@@ -193,14 +265,19 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
     });
     assert!(becomes_quick(&pins, &last_thread).await);
     let cids: Vec<Cid> = (0..250).map(cid).collect();
-    try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None))).await.unwrap();
+    try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None)))
+        .await
+        .unwrap();
     assert!(*here.lock().unwrap() < 32, "{here:?}");
 
     // A change that is not polled again holds up no other.
     for cid in &cids {
         let mut parked = Box::pin(pins.hold("parked", cid));
         let _ = futures::poll!(&mut parked);
-        tokio::time::timeout(Duration::from_secs(20), pins.hold("other", cid)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(20), pins.hold("other", cid))
+            .await
+            .unwrap()
+            .unwrap();
     }
 }
 
@@ -220,12 +297,17 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
     // The stall needs a sleeping second worker, which most rounds have.
     for _ in 0..20 {
         let (resume, resumed) = std::sync::mpsc::sync_channel(1);
-        let (stall, last_thread) = (Arc::new(Mutex::new(None::<Receiver<()>>)), Arc::new(Mutex::new(None)));
+        let (stall, last_thread) = (
+            Arc::new(Mutex::new(None::<Receiver<()>>)),
+            Arc::new(Mutex::new(None)),
+        );
         let (stalling, noted) = (stall.clone(), last_thread.clone());
         let pins = gated(move |_| {
             *noted.lock().unwrap() = Some(std::thread::current().id());
             if let Some(resumed) = stalling.lock().unwrap().take() {
-                resumed.recv_timeout(Duration::from_secs(20)).expect("the timer fires during the stall");
+                resumed
+                    .recv_timeout(Duration::from_secs(20))
+                    .expect("the timer fires during the stall");
             }
             Ok(())
         });
@@ -252,7 +334,10 @@ async fn a_change_without_effect_does_not_make_a_slow_disk_look_quick() {
     let slow = Mutex::new(slow);
     let pins = gated(move |_| {
         assert_ne!(std::thread::current().id(), caller);
-        slow.lock().unwrap().recv_timeout(Duration::from_millis(2)).unwrap_err();
+        slow.lock()
+            .unwrap()
+            .recv_timeout(Duration::from_millis(2))
+            .unwrap_err();
         Ok(())
     });
     for n in 0..10 {
@@ -272,7 +357,9 @@ async fn a_hold_moves_to_another_owner_in_one_commit() {
     pins.hold("task", &cid(1)).await.unwrap();
     pins.hold("task", &cid(2)).await.unwrap();
     let [cluster, task] = ["cluster", "task"].map(super::Owner::from_key);
-    pins.hold_instead(&cluster, &cid(2), Some(task.clone())).await.unwrap();
+    pins.hold_instead(&cluster, &cid(2), Some(task.clone()))
+        .await
+        .unwrap();
     assert_eq!(pins.holds("").unwrap(), [("cluster".to_owned(), cid(2))]);
     assert_eq!(*commits.lock().unwrap(), [1, 1, 3]);
     assert!(pins.is_held(&cluster, &cid(2)).unwrap() && !pins.is_held(&task, &cid(2)).unwrap());
@@ -287,21 +374,48 @@ async fn the_only_worker_thread_never_blocks_on_the_disk() {
 async fn pins_are_removed_atomically_and_updated() {
     let pins = pins();
     for n in 1..4 {
-        pins.add(&cid(n), PinKind::Recursive, Some(format!("pin {n}"))).await.unwrap();
+        pins.add(&cid(n), PinKind::Recursive, Some(format!("pin {n}")))
+            .await
+            .unwrap();
     }
     pins.add(&cid(9), PinKind::Direct, None).await.unwrap();
-    assert_eq!(pins.remove_all(vec![cid(1), cid(8), cid(2)], None).await.unwrap(), Some(cid(8)));
-    assert_eq!(pins.remove_all(vec![cid(9), cid(1)], Some(PinKind::Direct)).await.unwrap(), Some(cid(1)));
+    assert_eq!(
+        pins.remove_all(vec![cid(1), cid(8), cid(2)], None)
+            .await
+            .unwrap(),
+        Some(cid(8))
+    );
+    assert_eq!(
+        pins.remove_all(vec![cid(9), cid(1)], Some(PinKind::Direct))
+            .await
+            .unwrap(),
+        Some(cid(1))
+    );
     assert_eq!(pins.list(None, 10).unwrap().len(), 4);
-    assert_eq!(pins.remove_all(vec![cid(1), cid(2)], None).await.unwrap(), None);
+    assert_eq!(
+        pins.remove_all(vec![cid(1), cid(2)], None).await.unwrap(),
+        None
+    );
 
-    assert!(matches!(pins.update(&cid(1), &cid(5), true).await, Err(StoreError::UpdateFrom { .. })));
-    assert!(matches!(pins.update(&cid(9), &cid(5), true).await, Err(StoreError::UpdateFrom { .. })));
+    assert!(matches!(
+        pins.update(&cid(1), &cid(5), true).await,
+        Err(StoreError::UpdateFrom { .. })
+    ));
+    assert!(matches!(
+        pins.update(&cid(9), &cid(5), true).await,
+        Err(StoreError::UpdateFrom { .. })
+    ));
     pins.update(&cid(3), &cid(3), true).await.unwrap();
     pins.update(&cid(3), &cid(9), false).await.unwrap();
     let moved = pins.get(&cid(9)).unwrap().unwrap();
-    assert_eq!((moved.kind, moved.name.as_deref()), (PinKind::Recursive, Some("pin 3")));
-    assert!(matches!(pins.update(&cid(3), &cid(9), true).await, Err(StoreError::UpdateTo { .. })));
+    assert_eq!(
+        (moved.kind, moved.name.as_deref()),
+        (PinKind::Recursive, Some("pin 3"))
+    );
+    assert!(matches!(
+        pins.update(&cid(3), &cid(9), true).await,
+        Err(StoreError::UpdateTo { .. })
+    ));
     pins.update(&cid(3), &cid(4), true).await.unwrap();
     assert_eq!(pins.get(&cid(3)).unwrap(), None);
 }
@@ -309,7 +423,11 @@ async fn pins_are_removed_atomically_and_updated() {
 #[test]
 fn temporary_pins_last_until_all_guards_are_dropped() {
     let pins = pins();
-    let (one, again, two) = (pins.under_way(&cid(1)), pins.clone().under_way(&cid(1)), pins.under_way(&cid(2)));
+    let (one, again, two) = (
+        pins.under_way(&cid(1)),
+        pins.clone().under_way(&cid(1)),
+        pins.under_way(&cid(2)),
+    );
     assert_eq!(pins.roots_under_way().len(), 2);
     drop((one, two));
     assert_eq!(pins.roots_under_way(), [cid(1)]);
@@ -328,9 +446,17 @@ async fn a_dropped_caller_keeps_its_temporary_pin_until_the_change_is_durable() 
         pass.lock().unwrap().recv().unwrap();
         Ok(())
     });
-    assert!(pins.add(&cid(1), PinKind::Recursive, None).now_or_never().is_none(), "asked for, and given up");
+    assert!(
+        pins.add(&cid(1), PinKind::Recursive, None)
+            .now_or_never()
+            .is_none(),
+        "asked for, and given up"
+    );
     commits.recv().unwrap();
-    assert_eq!((pins.get(&cid(1)).unwrap(), pins.roots_under_way()), (None, vec![cid(1)]));
+    assert_eq!(
+        (pins.get(&cid(1)).unwrap(), pins.roots_under_way()),
+        (None, vec![cid(1)])
+    );
     // The next group starts when the first has replied.
     let two = cid(2);
     let next = pins.add(&two, PinKind::Direct, None);

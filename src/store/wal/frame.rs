@@ -51,7 +51,10 @@ impl SegmentHead {
         let fine = bytes[..8] == FILE_MAGIC
             && u32_at(bytes, 8) == FORMAT
             && crc32fast::hash(&bytes[..28]) == u32_at(bytes, 28);
-        fine.then(|| SegmentHead { segment: u64_at(bytes, 12), salt: u64_at(bytes, 20) })
+        fine.then(|| SegmentHead {
+            segment: u64_at(bytes, 12),
+            salt: u64_at(bytes, 20),
+        })
     }
 }
 
@@ -77,7 +80,9 @@ pub(super) enum RecordKind {
 impl RecordKind {
     fn from_u8(n: u8) -> Option<RecordKind> {
         use RecordKind::*;
-        [Entry, Vote, Committed, Truncate, TruncateAll, Purge, Begin].into_iter().find(|k| *k as u8 == n)
+        [Entry, Vote, Committed, Truncate, TruncateAll, Purge, Begin]
+            .into_iter()
+            .find(|k| *k as u8 == n)
     }
 }
 
@@ -110,8 +115,10 @@ impl FrameBuilder {
         let at = self.bytes.len();
         self.bytes.push(kind as u8);
         self.bytes.extend_from_slice(&index.to_le_bytes());
-        self.bytes.extend_from_slice(&record_crc(index, payload).to_le_bytes());
-        self.bytes.extend_from_slice(&(payload.len() as u32).to_le_bytes());
+        self.bytes
+            .extend_from_slice(&record_crc(index, payload).to_le_bytes());
+        self.bytes
+            .extend_from_slice(&(payload.len() as u32).to_le_bytes());
         self.bytes.extend_from_slice(payload);
         at
     }
@@ -154,7 +161,12 @@ pub(super) fn records(body: &[u8]) -> Option<Vec<Record<'_>>> {
         let kind = RecordKind::from_u8(head[0])?;
         let len = u32_at(head, 13) as usize;
         let payload = body.get(at + RECORD_HEAD_BYTES..)?.get(..len)?;
-        out.push(Record { kind, index: u64_at(head, 1), payload, at });
+        out.push(Record {
+            kind,
+            index: u64_at(head, 1),
+            payload,
+            at,
+        });
         at += RECORD_HEAD_BYTES + len;
     }
     Some(out)
@@ -177,7 +189,10 @@ mod tests {
 
     #[test]
     fn heads_and_frames_round_trip_and_flipped_bits_are_detected() {
-        let head = SegmentHead { segment: 3, salt: 9 };
+        let head = SegmentHead {
+            segment: 3,
+            salt: 9,
+        };
         assert_eq!(SegmentHead::decode(&head.encode()), Some(head));
         let mut builder = FrameBuilder::new(vec![1, 2, 3]);
         let at = builder.push(RecordKind::Entry, 7, b"seven");
@@ -186,7 +201,10 @@ mod tests {
         let (number, body) = frame(&bytes, 9).unwrap();
         assert_eq!(number, 1);
         let found = records(body).unwrap();
-        assert_eq!((found[0].kind, found[0].index, found[0].payload), (RecordKind::Entry, 7, &b"seven"[..]));
+        assert_eq!(
+            (found[0].kind, found[0].index, found[0].payload),
+            (RecordKind::Entry, 7, &b"seven"[..])
+        );
         assert_eq!(found[0].at + FRAME_HEAD_BYTES, at);
         assert_eq!(found[1].kind, RecordKind::Vote);
         assert_eq!(frame(&bytes, 10), None);

@@ -51,7 +51,9 @@ pub fn wal(data: &[u8]) {
                 *byte = to;
             }
         }
-        let Ok(scanned) = replay.segment(segment, &bytes) else { return };
+        let Ok(scanned) = replay.segment(segment, &bytes) else {
+            return;
+        };
         assert!((HEAD_BYTES..=bytes.len()).contains(&scanned.end));
         files.push(Bytes::from(bytes));
     }
@@ -60,6 +62,9 @@ pub fn wal(data: &[u8]) {
         let file = &files[loc.segment as usize - 1];
         let record = file.slice(loc.offset as usize..(loc.offset + loc.len) as usize);
         assert!(loc.offset as usize >= HEAD_BYTES + FRAME_HEAD_BYTES);
-        assert!(frame::entry(&record, replay.entries.first + n as u64).is_some(), "entry {n}");
+        assert!(
+            frame::entry(&record, replay.entries.first + n as u64).is_some(),
+            "entry {n}"
+        );
     }
 }

@@ -114,7 +114,11 @@ impl Wal {
             last: entries.last(),
             first: entries.last().map(|_| entries.first),
         };
-        let shared = Arc::new(Shared::new(entries, recovered.purged.as_ref().map(|p| p.0), files));
+        let shared = Arc::new(Shared::new(
+            entries,
+            recovered.purged.as_ref().map(|p| p.0),
+            files,
+        ));
         let thread = {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name("wal".into()).spawn(move || {
@@ -123,7 +127,15 @@ impl Wal {
             })
         };
         let writer = thread.map_err(StoreError::io("starting the log's thread"))?;
-        Ok((Wal { inner: Arc::new(Inner { shared, writer: Some(writer) }) }, recovered))
+        Ok((
+            Wal {
+                inner: Arc::new(Inner {
+                    shared,
+                    writer: Some(writer),
+                }),
+            },
+            recovered,
+        ))
     }
 
     pub(crate) fn downgrade(&self) -> WeakWal {
@@ -136,7 +148,10 @@ impl Wal {
         let shared = &self.inner.shared;
         let mut state = shared.lock();
         while state.queued_bytes > MAX_QUEUED_BYTES && state.poison.is_none() {
-            state = shared.not_full.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = shared
+                .not_full
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
         }
         let refused = match state.check(&entries) {
             Ok(()) => {
@@ -173,22 +188,39 @@ impl Wal {
     /// Removes all entries after `index`, or all of them; durable on return.
     pub async fn truncate_after(&self, index: Option<u64>) -> io::Result<()> {
         match index {
-            Some(index) => self.write_record(RecordKind::Truncate, index, Vec::new()).await,
-            None => self.write_record(RecordKind::TruncateAll, 0, Vec::new()).await,
+            Some(index) => {
+                self.write_record(RecordKind::Truncate, index, Vec::new())
+                    .await
+            }
+            None => {
+                self.write_record(RecordKind::TruncateAll, 0, Vec::new())
+                    .await
+            }
         }
     }
 
     /// Removes all entries up to `index`, which may be beyond the last one, and saves `meta`; durable on return. An
     /// index below the previous purge is ignored.
     pub async fn purge_upto(&self, index: u64, meta: Vec<u8>) -> io::Result<()> {
-        if self.inner.shared.lock().purged.is_some_and(|purged| index < purged) {
+        if self
+            .inner
+            .shared
+            .lock()
+            .purged
+            .is_some_and(|purged| index < purged)
+        {
             return Ok(());
         }
         self.write_record(RecordKind::Purge, index, meta).await
     }
 
     /// Entries `from..to_excl`, up to `max_bytes` but at least one, if there is any.
-    pub async fn read(&self, from: u64, to_excl: u64, max_bytes: usize) -> io::Result<Vec<(u64, Bytes)>> {
+    pub async fn read(
+        &self,
+        from: u64,
+        to_excl: u64,
+        max_bytes: usize,
+    ) -> io::Result<Vec<(u64, Bytes)>> {
         let plan = self.inner.shared.lock().plan(from, to_excl, max_bytes)?;
         if plan.on_disk.is_empty() {
             return Ok(plan.recent);
@@ -205,10 +237,16 @@ impl Wal {
             let mut state = self.inner.shared.lock();
             state.healthy()?;
             state.apply(kind, index);
-            state.push(QueuedWrite::Record { kind, index, payload, done });
+            state.push(QueuedWrite::Record {
+                kind,
+                index,
+                payload,
+                done,
+            });
         }
         self.inner.shared.wake.notify_one();
-        wait.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed")))
+        wait.await
+            .unwrap_or_else(|_| Err(io::Error::other("the log is closed")))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
-use super::frame::{self, FRAME_HEAD_BYTES, HEAD_BYTES, RECORD_HEAD_BYTES, Record, RecordKind, SegmentHead};
+use super::frame::{
+    self, FRAME_HEAD_BYTES, HEAD_BYTES, RECORD_HEAD_BYTES, Record, RecordKind, SegmentHead,
+};
 use crate::store::frames;
 
 /// Location of an entry's record. Segment 0 means that it is not written yet.
@@ -39,7 +41,9 @@ impl Entries {
     }
 
     pub(super) fn get(&self, index: u64) -> Option<EntryLocation> {
-        self.locs.get(usize::try_from(index.checked_sub(self.first)?).ok()?).copied()
+        self.locs
+            .get(usize::try_from(index.checked_sub(self.first)?).ok()?)
+            .copied()
     }
 
     pub(super) fn push(&mut self, index: u64, loc: EntryLocation) {
@@ -51,12 +55,15 @@ impl Entries {
 
     /// Removes entries from `next` on.
     pub(super) fn truncate(&mut self, next: u64) {
-        self.locs.truncate(usize::try_from(next.saturating_sub(self.first)).unwrap_or(usize::MAX));
+        self.locs
+            .truncate(usize::try_from(next.saturating_sub(self.first)).unwrap_or(usize::MAX));
     }
 
     /// Removes entries up to `index`; returns their number.
     pub(super) fn purge(&mut self, index: u64) -> usize {
-        let gone = (index + 1).saturating_sub(self.first).min(self.locs.len() as u64) as usize;
+        let gone = (index + 1)
+            .saturating_sub(self.first)
+            .min(self.locs.len() as u64) as usize;
         self.locs.drain(..gone);
         self.first += gone as u64;
         gone
@@ -97,18 +104,32 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Replays the segment file `bytes` with the number `segment`.
-    pub(super) fn segment(&mut self, segment: u64, bytes: &[u8]) -> Result<ScannedSegment, Corruption> {
-        let bad = |offset: usize, reason: &str| Corruption { offset: offset as u64, reason: reason.into() };
+    pub(super) fn segment(
+        &mut self,
+        segment: u64,
+        bytes: &[u8],
+    ) -> Result<ScannedSegment, Corruption> {
+        let bad = |offset: usize, reason: &str| Corruption {
+            offset: offset as u64,
+            reason: reason.into(),
+        };
         let head = SegmentHead::decode(bytes).ok_or_else(|| bad(0, "its head is corrupt"))?;
         if head.segment != segment {
             return Err(bad(0, "its head has the number of another segment"));
         }
-        let mut out = ScannedSegment { head, end: HEAD_BYTES, frames: 0, torn: false, greatest: None };
+        let mut out = ScannedSegment {
+            head,
+            end: HEAD_BYTES,
+            frames: 0,
+            torn: false,
+            greatest: None,
+        };
         while let Some((number, body)) = frame::frame(&bytes[out.end..], head.salt) {
             if self.next_frame.is_some_and(|next| next != number) {
                 return Err(bad(out.end, "a write before this one is missing"));
             }
-            let records = frame::records(body).ok_or_else(|| bad(out.end, "a frame does not hold whole records"))?;
+            let records = frame::records(body)
+                .ok_or_else(|| bad(out.end, "a frame does not hold whole records"))?;
             for record in records {
                 if record.kind == RecordKind::Entry {
                     out.greatest = out.greatest.max(Some(record.index));
@@ -118,7 +139,8 @@ impl Replay {
                     offset: (out.end + FRAME_HEAD_BYTES + record.at) as u32,
                     len: (RECORD_HEAD_BYTES + record.payload.len()) as u32,
                 };
-                self.record(record, loc).map_err(|reason| bad(out.end, reason))?;
+                self.record(record, loc)
+                    .map_err(|reason| bad(out.end, reason))?;
             }
             self.next_frame = Some(number.saturating_add(1));
             out.end += FRAME_HEAD_BYTES + body.len();
@@ -135,7 +157,8 @@ impl Replay {
 
     fn record(&mut self, record: Record<'_>, loc: EntryLocation) -> Result<(), &'static str> {
         let payload = || record.payload.to_vec();
-        if record.index == u64::MAX && matches!(record.kind, RecordKind::Entry | RecordKind::Purge) {
+        if record.index == u64::MAX && matches!(record.kind, RecordKind::Entry | RecordKind::Purge)
+        {
             return Err("an index has none after it");
         }
         match record.kind {
@@ -169,7 +192,12 @@ impl Replay {
 
     /// Checks that the entries start after the last purged one.
     pub(super) fn check_start(&self, first_segment: u64) -> Result<(), Corruption> {
-        let bad = |reason: &str| Err(Corruption { offset: 0, reason: reason.into() });
+        let bad = |reason: &str| {
+            Err(Corruption {
+                offset: 0,
+                reason: reason.into(),
+            })
+        };
         match (&self.hard_state.purged, self.entries.last()) {
             (None, _) if first_segment != 1 => bad("the first segments are missing"),
             (Some((purged, _)), Some(_)) if self.entries.first != purged + 1 => {

@@ -25,8 +25,16 @@ impl Spare {
     pub(super) fn make(dir: &Path, segment: u64, bytes: u64) -> io::Result<Spare> {
         let path = dir.join(format!("{segment:010}.tmp"));
         let _ = fs::remove_file(&path);
-        let mut file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-        let head = SegmentHead { segment, salt: random::u64() };
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)?;
+        let head = SegmentHead {
+            segment,
+            salt: random::u64(),
+        };
         file.write_all(&head.encode())?;
         // Written zeros instead of fallocate: the first write to unwritten extents would change metadata.
         let zeros = vec![0; 1 << 20];
@@ -37,13 +45,25 @@ impl Spare {
             left -= n;
         }
         file.sync_all()?;
-        Ok(Spare { path, head, bytes: bytes.max(HEAD_BYTES as u64), file })
+        Ok(Spare {
+            path,
+            head,
+            bytes: bytes.max(HEAD_BYTES as u64),
+            file,
+        })
     }
 
     /// As [`Spare::make`], on another thread, so that the log need not wait.
-    pub(super) fn make_aside(dir: &Path, segment: u64, bytes: u64) -> Option<JoinHandle<io::Result<Spare>>> {
+    pub(super) fn make_aside(
+        dir: &Path,
+        segment: u64,
+        bytes: u64,
+    ) -> Option<JoinHandle<io::Result<Spare>>> {
         let dir = dir.to_owned();
-        thread::Builder::new().name("wal-spare".into()).spawn(move || Spare::make(&dir, segment, bytes)).ok()
+        thread::Builder::new()
+            .name("wal-spare".into())
+            .spawn(move || Spare::make(&dir, segment, bytes))
+            .ok()
     }
 
     /// Renames the file to its final name.
@@ -64,7 +84,10 @@ pub(super) fn list(dir: &Path) -> io::Result<(Vec<u64>, Vec<PathBuf>)> {
     let (mut segments, mut leftovers) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        let number = path.file_stem().and_then(|s| s.to_str()).and_then(|s| s.parse().ok());
+        let number = path
+            .file_stem()
+            .and_then(|s| s.to_str())
+            .and_then(|s| s.parse().ok());
         match (number, path.extension().and_then(|e| e.to_str())) {
             (Some(number), Some("wal")) => segments.push(number),
             (Some(_), Some("tmp")) => leftovers.push(path),

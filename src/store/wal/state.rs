@@ -23,9 +23,18 @@ const RECENT_BYTES: usize = 4 << 20;
 /// An item of the write queue.
 pub(super) enum QueuedWrite {
     /// Entries to append; those from `valid` on were truncated while queued.
-    Append { entries: Vec<(u64, Bytes)>, valid: u64, done: AppendDone },
+    Append {
+        entries: Vec<(u64, Bytes)>,
+        valid: u64,
+        done: AppendDone,
+    },
     /// Any other record.
-    Record { kind: RecordKind, index: u64, payload: Vec<u8>, done: oneshot::Sender<io::Result<()>> },
+    Record {
+        kind: RecordKind,
+        index: u64,
+        payload: Vec<u8>,
+        done: oneshot::Sender<io::Result<()>>,
+    },
 }
 
 impl QueuedWrite {
@@ -53,7 +62,11 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(entries: Entries, purged: Option<u64>, files: BTreeMap<u32, Arc<File>>) -> Self {
+    pub(super) fn new(
+        entries: Entries,
+        purged: Option<u64>,
+        files: BTreeMap<u32, Arc<File>>,
+    ) -> Self {
         let state = LogState {
             entries,
             purged,
@@ -68,7 +81,11 @@ impl Shared {
             poison: None,
             closed: false,
         };
-        Shared { state: Mutex::new(state), wake: Condvar::new(), not_full: Condvar::new() }
+        Shared {
+            state: Mutex::new(state),
+            wake: Condvar::new(),
+            not_full: Condvar::new(),
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, LogState> {
@@ -130,7 +147,11 @@ impl LogState {
             self.recent_bytes += entry.len();
             self.recent.push_back(entry.clone());
         }
-        self.push(QueuedWrite::Append { entries, valid: u64::MAX, done });
+        self.push(QueuedWrite::Append {
+            entries,
+            valid: u64::MAX,
+            done,
+        });
     }
 
     /// Applies a truncation or purge in memory; its record is written later.
@@ -168,7 +189,10 @@ impl LogState {
         let locs = &self.entries.locs;
         while let Some(oldest) = self.recent.front() {
             let purged = self.recent.len() > locs.len();
-            let on_disk = || locs.get(locs.len() - self.recent.len()).is_some_and(|loc| loc.segment != 0);
+            let on_disk = || {
+                locs.get(locs.len() - self.recent.len())
+                    .is_some_and(|loc| loc.segment != 0)
+            };
             if !(purged || self.recent_bytes > RECENT_BYTES && on_disk()) {
                 break;
             }
@@ -226,12 +250,19 @@ impl LogState {
 
     /// Plans a read of entries.
     pub(super) fn plan(&self, from: u64, to_excl: u64, max_bytes: usize) -> io::Result<ReadPlan> {
-        let mut plan = ReadPlan { on_disk: Vec::new(), recent: Vec::new() };
+        let mut plan = ReadPlan {
+            on_disk: Vec::new(),
+            recent: Vec::new(),
+        };
         let recent_from = self.entries.next() - self.recent.len() as u64;
         let mut bytes = 0;
         for index in from..to_excl {
-            let Some(loc) = self.entries.get(index) else { break };
-            let recent = index.checked_sub(recent_from).and_then(|at| self.recent.get(at as usize));
+            let Some(loc) = self.entries.get(index) else {
+                break;
+            };
+            let recent = index
+                .checked_sub(recent_from)
+                .and_then(|at| self.recent.get(at as usize));
             bytes += recent.map_or(loc.len as usize, Bytes::len);
             if bytes > max_bytes && index != from {
                 break;
@@ -240,7 +271,8 @@ impl LogState {
                 Some(entry) => plan.recent.push((index, entry.clone())),
                 None => {
                     let file = self.files.get(&loc.segment);
-                    let file = file.ok_or_else(|| io::Error::other("a log segment in use was removed"))?;
+                    let file =
+                        file.ok_or_else(|| io::Error::other("a log segment in use was removed"))?;
                     plan.on_disk.push((index, loc, Arc::clone(file)));
                 }
             }
@@ -263,7 +295,11 @@ impl ReadPlan {
             let mut record = vec![0; loc.len as usize];
             let mut have = 0;
             while have < record.len() {
-                match pread(&*file, &mut record[have..], u64::from(loc.offset) + have as u64) {
+                match pread(
+                    &*file,
+                    &mut record[have..],
+                    u64::from(loc.offset) + have as u64,
+                ) {
                     Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                     Ok(n) => have += n,
                     Err(Errno::INTR) => {}
@@ -271,7 +307,10 @@ impl ReadPlan {
                 }
             }
             let entry = frame::entry(&record.into(), index).ok_or_else(|| {
-                let text = format!("log entry {index} is damaged in segment {} at {}", loc.segment, loc.offset);
+                let text = format!(
+                    "log entry {index} is damaged in segment {} at {}",
+                    loc.segment, loc.offset
+                );
                 io::Error::new(io::ErrorKind::InvalidData, text)
             })?;
             out.push((index, entry));

@@ -15,7 +15,10 @@ impl Random {
     }
 
     fn below(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
+        self.0 = self
+            .0
+            .wrapping_mul(6364136223846793005)
+            .wrapping_add(1442695040888963407);
         (self.0 >> 33) % n.max(1)
     }
 }
@@ -30,7 +33,8 @@ struct Model {
 impl Model {
     fn next(&self) -> u64 {
         let last = self.entries.keys().next_back().copied();
-        last.or(self.purged.as_ref().map(|p| p.0)).map_or(0, |last| last + 1)
+        last.or(self.purged.as_ref().map(|p| p.0))
+            .map_or(0, |last| last + 1)
     }
 }
 
@@ -54,7 +58,11 @@ async fn content(wal: &Wal, found: &Recovered) -> Model {
             entries.extend(page.into_iter().map(|(i, e)| (i, e.to_vec())));
         }
     }
-    Model { entries, vote: found.vote.clone(), purged: found.purged.clone() }
+    Model {
+        entries,
+        vote: found.vote.clone(),
+        purged: found.purged.clone(),
+    }
 }
 
 async fn step(wal: &Wal, model: &mut Model, random: &mut Random) {
@@ -100,7 +108,10 @@ async fn step(wal: &Wal, model: &mut Model, random: &mut Random) {
         }
         _ => {
             if let Some((&index, entry)) = model.entries.iter().nth(random.below(50) as usize) {
-                assert_eq!(wal.read(index, index + 1, 1).await.unwrap(), [(index, Bytes::from(entry.clone()))]);
+                assert_eq!(
+                    wal.read(index, index + 1, 1).await.unwrap(),
+                    [(index, Bytes::from(entry.clone()))]
+                );
             }
             let next = model.next();
             assert!(wal.read(next, next + 10, 1).await.unwrap().is_empty());
@@ -112,7 +123,12 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     fs::read_dir(dir)
         .unwrap()
         .map(|e| e.unwrap())
-        .map(|e| (e.file_name().into_string().unwrap(), fs::read(e.path()).unwrap_or_default()))
+        .map(|e| {
+            (
+                e.file_name().into_string().unwrap(),
+                fs::read(e.path()).unwrap_or_default(),
+            )
+        })
         .filter(|(name, _)| name.ends_with(".wal"))
         .collect()
 }
@@ -156,7 +172,8 @@ fn torn(
 fn frame_end(bytes: &[u8]) -> usize {
     let salt = frame::SegmentHead::decode(bytes).unwrap().salt;
     let rest = &bytes[frame::HEAD_BYTES..];
-    frame::HEAD_BYTES + frame::frame(rest, salt).map_or(0, |(_, body)| frame::FRAME_HEAD_BYTES + body.len())
+    frame::HEAD_BYTES
+        + frame::frame(rest, salt).map_or(0, |(_, body)| frame::FRAME_HEAD_BYTES + body.len())
 }
 
 #[tokio::test]
@@ -181,7 +198,11 @@ async fn a_log_matches_the_model_after_crashes() {
             }
             let (recovered, found) = open(crashed.path()).unwrap();
             let got = content(&recovered, &found).await;
-            assert!(got == before.1 || got == model, "got {got:?}\nbefore {:?}\nafter {model:?}", before.1);
+            assert!(
+                got == before.1 || got == model,
+                "got {got:?}\nbefore {:?}\nafter {model:?}",
+                before.1
+            );
             // The recovered log can be continued, and opened again.
             let mut model = got;
             for _ in 0..3 {
@@ -221,10 +242,16 @@ async fn a_flipped_bit_is_damage_or_cuts_the_last_write_alone() {
         match open(crashed.path()) {
             Ok((wal, found)) => {
                 let got = content(&wal, &found).await;
-                assert!(got.entries.len() >= 59, "{} entries left", got.entries.len());
+                assert!(
+                    got.entries.len() >= 59,
+                    "{} entries left",
+                    got.entries.len()
+                );
                 assert!(got.entries.iter().all(|(&i, e)| *e == vec![i as u8; 100]));
             }
-            Err(StoreError::Damaged { .. }) => assert_eq!(files(crashed.path()), bad, "damaged files are left alone"),
+            Err(StoreError::Damaged { .. }) => {
+                assert_eq!(files(crashed.path()), bad, "damaged files are left alone")
+            }
             Err(e) => panic!("{e}"),
         }
     }
@@ -237,17 +264,26 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
     for purged in [None, Some(3)] {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _) = open(dir.path()).unwrap();
-        let mut model = Model { vote: Some(vec![7; 1200]), ..Model::default() };
+        let mut model = Model {
+            vote: Some(vec![7; 1200]),
+            ..Model::default()
+        };
         wal.save_vote(vec![7; 1200]).await.unwrap();
         wal.save_committed(vec![9; 900]).await.unwrap();
         let (mut index, mut before) = (0, files(dir.path()));
         // Up to the write that starts segment 3; the purge is then in segment 2.
-        while files(dir.path()).keys().next_back().is_none_or(|name| !name.contains("3.wal")) {
+        while files(dir.path())
+            .keys()
+            .next_back()
+            .is_none_or(|name| !name.contains("3.wal"))
+        {
             before = files(dir.path());
             append(&wal, vec![(index, Bytes::from(vec![index as u8; 150]))]).unwrap();
             model.entries.insert(index, vec![index as u8; 150]);
             index += 1;
-            if let Some(upto) = purged.filter(|upto| before.len() == 2 && model.purged.is_none() && *upto < index) {
+            if let Some(upto) =
+                purged.filter(|upto| before.len() == 2 && model.purged.is_none() && *upto < index)
+            {
                 wal.purge_upto(upto, b"meta".to_vec()).await.unwrap();
                 model.purged = Some((upto, b"meta".to_vec()));
                 model.entries.retain(|&i, _| i > upto);
@@ -265,10 +301,21 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
             bytes
         };
         let mut states: Vec<(&str, Vec<u8>)> = Vec::new();
-        for len in [0, 1, frame::HEAD_BYTES - 1, frame::HEAD_BYTES, 100, made.len()] {
+        for len in [
+            0,
+            1,
+            frame::HEAD_BYTES - 1,
+            frame::HEAD_BYTES,
+            100,
+            made.len(),
+        ] {
             states.push(("0000000003.tmp", fresh(frame::HEAD_BYTES)[..len].to_vec()));
         }
-        states.extend((frame::HEAD_BYTES..first).step_by(97).map(|cut| ("0000000003.wal", fresh(cut))));
+        states.extend(
+            (frame::HEAD_BYTES..first)
+                .step_by(97)
+                .map(|cut| ("0000000003.wal", fresh(cut))),
+        );
         states.push(("0000000003.wal", fresh(first - 1)));
         for _ in 0..20 {
             let mut bytes = fresh(frame::HEAD_BYTES);
@@ -285,8 +332,13 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
                 fs::write(crashed.path().join(name), bytes).unwrap();
             }
             fs::write(crashed.path().join(name), bytes).unwrap();
-            let (wal, found) = open(crashed.path()).unwrap_or_else(|e| panic!("state {number}: {e}"));
-            assert_eq!(found.committed.as_deref(), Some(&[9; 900][..]), "state {number}");
+            let (wal, found) =
+                open(crashed.path()).unwrap_or_else(|e| panic!("state {number}: {e}"));
+            assert_eq!(
+                found.committed.as_deref(),
+                Some(&[9; 900][..]),
+                "state {number}"
+            );
             assert_eq!(content(&wal, &found).await, model, "state {number}");
             let mut more = model.clone();
             for at in 0..4 {

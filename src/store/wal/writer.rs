@@ -71,7 +71,10 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
     let io = StoreError::io("reading the log");
     let (mut numbers, leftovers) = segments::list(dir).map_err(&io)?;
     // A crash may interrupt the removal of old segments; the valid ones are consecutive up to the newest.
-    let unbroken = numbers.windows(2).rposition(|w| w[0] + 1 != w[1]).map_or(0, |at| at + 1);
+    let unbroken = numbers
+        .windows(2)
+        .rposition(|w| w[0] + 1 != w[1])
+        .map_or(0, |at| at + 1);
     let stale: Vec<u64> = numbers.drain(..unbroken).collect();
     let (mut replay, mut found, mut newest) = (Replay::default(), Vec::new(), Vec::new());
     for &segment in &numbers {
@@ -91,18 +94,32 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
         let scanned = replay.segment(segment, &newest).map_err(damaged)?;
         if scanned.torn && numbers.last() != Some(&segment) {
             let reason = "a bad record precedes a later segment".into();
-            return Err(damaged(Corruption { offset: scanned.end as u64, reason }));
+            return Err(damaged(Corruption {
+                offset: scanned.end as u64,
+                reason,
+            }));
         }
         found.push((segment, scanned, newest.len() as u64));
     }
     if let Some(&first) = numbers.first() {
-        replay.check_start(first).map_err(|bad| StoreError::Damaged {
-            what: dir.display().to_string(),
-            offset: bad.offset,
-            reason: format!("{}; remove this node from its cluster and join anew", bad.reason),
-        })?;
+        replay
+            .check_start(first)
+            .map_err(|bad| StoreError::Damaged {
+                what: dir.display().to_string(),
+                offset: bad.offset,
+                reason: format!(
+                    "{}; remove this node from its cluster and join anew",
+                    bad.reason
+                ),
+            })?;
     }
-    Ok(LogFiles { replay, segments: found, newest, stale, leftovers })
+    Ok(LogFiles {
+        replay,
+        segments: found,
+        newest,
+        stale,
+        leftovers,
+    })
 }
 
 /// Result of [`Writer::open`]: the writer, the entries, and files to read them from.
@@ -113,7 +130,13 @@ impl Writer {
     pub(super) fn open(dir: &Path, segment_bytes: u32) -> Result<Opened, StoreError> {
         let io = StoreError::io("opening the log");
         make_dir(dir).map_err(&io)?;
-        let LogFiles { replay, segments: found, newest, stale, leftovers } = read(dir)?;
+        let LogFiles {
+            replay,
+            segments: found,
+            newest,
+            stale,
+            leftovers,
+        } = read(dir)?;
         for path in leftovers {
             fs::remove_file(path).map_err(&io)?;
         }
@@ -123,9 +146,17 @@ impl Writer {
         let mut current = None;
         for (segment, scanned, bytes) in found {
             let path = segments::path(dir, segment);
-            let file = OpenOptions::new().read(true).write(true).open(&path).map_err(&io)?;
+            let file = OpenOptions::new()
+                .read(true)
+                .write(true)
+                .open(&path)
+                .map_err(&io)?;
             if scanned.torn {
-                tracing::warn!(segment, offset = scanned.end, "the log ends in a torn write; it is cut off");
+                tracing::warn!(
+                    segment,
+                    offset = scanned.end,
+                    "the log ends in a torn write; it is cut off"
+                );
                 cut(&file, &newest, scanned.end).map_err(&io)?;
             }
             let file = Arc::new(file);
@@ -133,14 +164,22 @@ impl Writer {
             if last == Some(segment) {
                 current = Some((scanned, file, bytes));
             } else {
-                old.push_back(OldSegment { segment, greatest: scanned.greatest });
+                old.push_back(OldSegment {
+                    segment,
+                    greatest: scanned.greatest,
+                });
             }
         }
         let segment_bytes = u64::from(segment_bytes).max(4096);
         let (head, file, bytes, end, frames, greatest) = match current {
-            Some((scanned, file, bytes)) => {
-                (scanned.head, file, bytes, scanned.end as u64, scanned.frames, scanned.greatest)
-            }
+            Some((scanned, file, bytes)) => (
+                scanned.head,
+                file,
+                bytes,
+                scanned.end as u64,
+                scanned.frames,
+                scanned.greatest,
+            ),
             None => {
                 let spare = Spare::make(dir, 1, segment_bytes).map_err(&io)?;
                 let (head, bytes, file) = spare.install(dir).map_err(&io)?;
@@ -152,7 +191,12 @@ impl Writer {
         for segment in stale {
             fs::remove_file(segments::path(dir, segment)).map_err(&io)?;
         }
-        let Replay { hard_state, entries, next_frame, .. } = replay;
+        let Replay {
+            hard_state,
+            entries,
+            next_frame,
+            ..
+        } = replay;
         let mut writer = Writer {
             dir: dir.into(),
             segment_bytes,
@@ -196,16 +240,28 @@ impl Writer {
                 }
                 state.idle = waited;
                 (state, waited) = if waited {
-                    (shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner), false)
+                    (
+                        shared
+                            .wake
+                            .wait(state)
+                            .unwrap_or_else(PoisonError::into_inner),
+                        false,
+                    )
                 } else {
-                    let (state, late) =
-                        shared.wake.wait_timeout(state, COMMITTED_WAIT).unwrap_or_else(PoisonError::into_inner);
+                    let (state, late) = shared
+                        .wake
+                        .wait_timeout(state, COMMITTED_WAIT)
+                        .unwrap_or_else(PoisonError::into_inner);
                     (state, late.timed_out())
                 };
                 state.idle = false;
             };
             // It may refer to an entry that is still queued, and must not be durable before that.
-            let committed = if state.is_empty() { state.committed.take() } else { None };
+            let committed = if state.is_empty() {
+                state.committed.take()
+            } else {
+                None
+            };
             drop(state);
             shared.not_full.notify_all();
             match self.write(&items, committed, shared) {
@@ -219,8 +275,9 @@ impl Writer {
                 }
                 Err(e) => {
                     tracing::error!(error = %e, "the log cannot be written; it stops");
-                    let text =
-                        format!("the log cannot be written ({e}): check its disk and the space there, then restart");
+                    let text = format!(
+                        "the log cannot be written ({e}): check its disk and the space there, then restart"
+                    );
                     let mut state = shared.lock();
                     state.poison = Some(text.clone());
                     let waiting = state.take_all();
@@ -249,11 +306,20 @@ impl Writer {
                 QueuedWrite::Append { entries, valid, .. } => {
                     for (index, entry) in entries {
                         let at = frame.push(RecordKind::Entry, *index, entry);
-                        let loc = EntryLocation { segment: 0, offset: at as u32, len: (frame.len() - at) as u32 };
+                        let loc = EntryLocation {
+                            segment: 0,
+                            offset: at as u32,
+                            len: (frame.len() - at) as u32,
+                        };
                         locs.push((*index, *valid, loc));
                     }
                 }
-                QueuedWrite::Record { kind, index, payload, .. } => {
+                QueuedWrite::Record {
+                    kind,
+                    index,
+                    payload,
+                    ..
+                } => {
                     frame.push(*kind, *index, payload);
                 }
             }
@@ -291,7 +357,12 @@ impl Writer {
                     self.greatest = self.greatest.max(Some(*last));
                 }
             }
-            QueuedWrite::Record { kind, index, payload, .. } => match kind {
+            QueuedWrite::Record {
+                kind,
+                index,
+                payload,
+                ..
+            } => match kind {
                 RecordKind::Vote => self.hard_state.vote = Some(payload.clone()),
                 RecordKind::Truncate => {
                     let kept = self.range.filter(|(first, _)| first <= index);
@@ -347,10 +418,14 @@ impl Writer {
 
     /// Starts the next segment, with space for `needed` bytes after its first frame.
     fn rotate(&mut self, needed: u64, shared: &Shared) -> io::Result<()> {
-        let needed = needed + HEAD_BYTES as u64 + self.first_frame().len() as u64 + FRAME_HEAD_BYTES as u64;
+        let needed =
+            needed + HEAD_BYTES as u64 + self.first_frame().len() as u64 + FRAME_HEAD_BYTES as u64;
         let segment = self.head.segment + 1;
         let made = match self.spare.take() {
-            Some(thread) => thread.join().map_err(|_| io::Error::other("the thread making a segment died"))?.ok(),
+            Some(thread) => thread
+                .join()
+                .map_err(|_| io::Error::other("the thread making a segment died"))?
+                .ok(),
             None => None,
         };
         let spare = match made {
@@ -359,17 +434,31 @@ impl Writer {
         };
         let (head, bytes, file) = spare.install(&self.dir)?;
         let file = Arc::new(file);
-        self.old.push_back(OldSegment { segment: self.head.segment, greatest: self.greatest.take() });
-        shared.lock().files.insert(segment as u32, Arc::clone(&file));
+        self.old.push_back(OldSegment {
+            segment: self.head.segment,
+            greatest: self.greatest.take(),
+        });
+        shared
+            .lock()
+            .files
+            .insert(segment as u32, Arc::clone(&file));
         (self.head, self.bytes, self.file, self.end) = (head, bytes, file, HEAD_BYTES as u64);
         self.begin()
     }
 
     /// Removes the oldest segments whose entries are all purged.
     fn remove_old(&mut self, shared: &Shared) -> io::Result<()> {
-        let Some(purged) = self.hard_state.purged.as_ref().map(|p| p.0) else { return Ok(()) };
-        while self.old.front().is_some_and(|old| old.greatest.is_none_or(|greatest| greatest <= purged)) {
-            let Some(old) = self.old.pop_front() else { break };
+        let Some(purged) = self.hard_state.purged.as_ref().map(|p| p.0) else {
+            return Ok(());
+        };
+        while self
+            .old
+            .front()
+            .is_some_and(|old| old.greatest.is_none_or(|greatest| greatest <= purged))
+        {
+            let Some(old) = self.old.pop_front() else {
+                break;
+            };
             shared.lock().files.remove(&(old.segment as u32));
             fs::remove_file(segments::path(&self.dir, old.segment))?;
         }

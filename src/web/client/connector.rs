@@ -52,11 +52,23 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(options: ClientOptions) -> Result<Connector, WebError> {
-        let (tls, timeout) = (trust::config(options.ca_file.as_deref())?, options.connect_timeout);
-        let dialer = Arc::new(Dialer { options, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) });
+        let (tls, timeout) = (
+            trust::config(options.ca_file.as_deref())?,
+            options.connect_timeout,
+        );
+        let dialer = Arc::new(Dialer {
+            options,
+            lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
+        });
         let plain = BoxCloneSyncService::new(service_fn(move |uri| dialer.clone().dial(uri)));
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
-        Ok(Connector { https: https.wrap_connector(plain), timeout })
+        let https = HttpsConnectorBuilder::new()
+            .with_tls_config(tls)
+            .https_or_http()
+            .enable_all_versions();
+        Ok(Connector {
+            https: https.wrap_connector(plain),
+            timeout,
+        })
     }
 }
 
@@ -71,7 +83,11 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connecting = tokio::time::timeout(self.timeout, self.https.call(uri));
-        Box::pin(async move { connecting.await.map_err(|_| io::Error::other("it does not answer"))? })
+        Box::pin(async move {
+            connecting
+                .await
+                .map_err(|_| io::Error::other("it does not answer"))?
+        })
     }
 }
 
@@ -82,17 +98,32 @@ struct Dialer {
 
 impl Dialer {
     async fn dial(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
-        let Some(proxy) = self.options.proxy.clone() else { return self.dial_directly(uri).await };
+        let Some(proxy) = self.options.proxy.clone() else {
+            return self.dial_directly(uri).await;
+        };
 
         // Without a port the tunnel would use 443 for plain HTTP too.
-        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("http") { 80 } else { 443 });
+        let port = uri
+            .port_u16()
+            .unwrap_or(if uri.scheme_str() == Some("http") {
+                80
+            } else {
+                443
+            });
         let target: Uri = format!("{}:{port}", uri.host().unwrap_or_default()).parse()?;
         let tunnel = self.tunnel(proxy.clone(), target).await;
         tunnel.map_err(|reason| format!("the proxy {proxy} fails: {reason}").into())
     }
 
-    fn tunnel(self: Arc<Self>, proxy: Uri, target: Uri) -> BoxFuture<'static, Result<Plain, String>> {
-        let tunnel = Tunnel::new(proxy, service_fn(move |uri| self.clone().dial_directly(uri)));
+    fn tunnel(
+        self: Arc<Self>,
+        proxy: Uri,
+        target: Uri,
+    ) -> BoxFuture<'static, Result<Plain, String>> {
+        let tunnel = Tunnel::new(
+            proxy,
+            service_fn(move |uri| self.clone().dial_directly(uri)),
+        );
         Box::pin(tunnel.map_err(|error| root_cause(&error)).oneshot(target))
     }
 

@@ -70,16 +70,26 @@ impl Client {
     /// Sends a request with an absolute URI. Only connecting has a time limit.
     pub(crate) async fn send(&self, mut request: Request) -> Result<Response, WebError> {
         const AGENT: &str = concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"));
-        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        request
+            .headers_mut()
+            .entry(USER_AGENT)
+            .or_insert(HeaderValue::from_static(AGENT));
         let uri = request.uri().clone();
         match self.0.request(request).await {
             Ok(response) => Ok(response.map(Body::new)),
             Err(error) if error.is_connect() => {
                 let host = uri.host().unwrap_or_default();
-                let address = uri.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-                Err(WebError::Unreachable { address, reason: root_cause(&error) })
+                let address = uri
+                    .port()
+                    .map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+                Err(WebError::Unreachable {
+                    address,
+                    reason: root_cause(&error),
+                })
             }
-            Err(error) => Err(WebError::Broken { reason: root_cause(&error) }),
+            Err(error) => Err(WebError::Broken {
+                reason: root_cause(&error),
+            }),
         }
     }
 }

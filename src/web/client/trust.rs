@@ -21,7 +21,11 @@ use crate::web::{WebError, crypto, pem};
 pub(super) fn config(ca_file: Option<&Path>) -> Result<ClientConfig, WebError> {
     let extra = ca_file.map(authorities).transpose()?.unwrap_or_default();
     let crypto = crypto();
-    let trust = Trust { extra, roots: OnceLock::new(), algorithms: crypto.signature_verification_algorithms };
+    let trust = Trust {
+        extra,
+        roots: OnceLock::new(),
+        algorithms: crypto.signature_verification_algorithms,
+    };
     Ok(ClientConfig::builder_with_provider(crypto)
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")
@@ -76,9 +80,19 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
-        match verify_server_cert_signed_by_trust_anchor(&parsed, self.roots(), chain, now, self.algorithms.all) {
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            self.roots(),
+            chain,
+            now,
+            self.algorithms.all,
+        ) {
             Err(error) if is_authority_as_server(&error) => {
-                if !self.extra.iter().any(|trusted| trusted[..] == certificate[..]) {
+                if !self
+                    .extra
+                    .iter()
+                    .any(|trusted| trusted[..] == certificate[..])
+                {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
             }

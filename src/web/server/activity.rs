@@ -62,7 +62,8 @@ impl Activity {
     }
 
     pub(super) fn progress(&self) {
-        self.progress_us.store((time::now() - self.opened).as_micros() as u64, Relaxed);
+        self.progress_us
+            .store((time::now() - self.opened).as_micros() as u64, Relaxed);
     }
 
     /// The phase, and the time without progress.
@@ -75,7 +76,10 @@ impl Activity {
             requests if self.stalled_bodies.load(Relaxed) >= requests => Phase::Stalled,
             _ => Phase::Working,
         };
-        (phase, age.saturating_sub(Duration::from_micros(self.progress_us.load(Relaxed))))
+        (
+            phase,
+            age.saturating_sub(Duration::from_micros(self.progress_us.load(Relaxed))),
+        )
     }
 }
 

@@ -31,7 +31,11 @@ impl Received {
         if body.is_end_stream() {
             return Body::empty();
         }
-        Body::new(Received { body, activity: activity.clone(), stall: None })
+        Body::new(Received {
+            body,
+            activity: activity.clone(),
+            stall: None,
+        })
     }
 }
 
@@ -39,7 +43,10 @@ impl HttpBody for Received {
     type Data = Bytes;
     type Error = hyper::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         if frame.is_ready() {
             self.stall = None;
@@ -85,7 +92,10 @@ impl HttpBody for Sent {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         self.stall = None;
         let frame = Pin::new(&mut self.body).poll(cx);
         self.stall = frame.is_ready().then(|| Stall::begin(&self.request.0));

@@ -55,13 +55,26 @@ struct Served {
     tunnel: Mutex<Option<OnUpgrade>>,
 }
 
-pub(super) fn spawn(stream: Stream, slot: Slot, protocol: Arc<Protocol>, handler: Handler, tasks: &Tasks) {
+pub(super) fn spawn(
+    stream: Stream,
+    slot: Slot,
+    protocol: Arc<Protocol>,
+    handler: Handler,
+    tasks: &Tasks,
+) {
     let activity = slot.activity.clone();
     let counted = activity.acceptor.0.connections.token();
     // Children, because polling a token locks it.
     let (draining, group) = (activity.acceptor.0.drain.child_token(), tasks.child());
     let closing = CancellationToken::new();
-    let served = Arc::new(Served { protocol, handler, activity, draining, closing, tunnel: Mutex::default() });
+    let served = Arc::new(Served {
+        protocol,
+        handler,
+        activity,
+        draining,
+        closing,
+        tunnel: Mutex::default(),
+    });
     tasks.spawn_graceful("connection", async move {
         let remote = served.activity.remote;
         tokio::select! {
@@ -94,7 +107,11 @@ impl Served {
             },
         };
         self.serve(io, is_http2, options.tunnels).await?;
-        let tunnel = self.tunnel.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let tunnel = self
+            .tunnel
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         if let Some(tunnel) = tunnel {
             let io = Box::new(TokioIo::new(tunnel.await?));
             self.serve(io, false, false).await?;
@@ -102,14 +119,24 @@ impl Served {
         Ok(())
     }
 
-    fn serve(self: &Arc<Self>, io: Box<dyn Io>, is_http2: bool, tunnels: bool) -> BoxFuture<'_, hyper::Result<()>> {
+    fn serve(
+        self: &Arc<Self>,
+        io: Box<dyn Io>,
+        is_http2: bool,
+        tunnels: bool,
+    ) -> BoxFuture<'_, hyper::Result<()>> {
         let (served, io) = (self.clone(), TokioIo::new(io));
         let service = service_fn(move |request| served.clone().respond(request, tunnels));
         if is_http2 {
             let http = Box::pin(self.protocol.http2.serve_connection(io, service));
             self.drive(http, |http| http.graceful_shutdown())
         } else {
-            let http = Box::pin(self.protocol.http1.serve_connection(io, service).with_upgrades());
+            let http = Box::pin(
+                self.protocol
+                    .http1
+                    .serve_connection(io, service)
+                    .with_upgrades(),
+            );
             self.drive(http, |http| http.graceful_shutdown())
         }
     }
@@ -137,19 +164,33 @@ impl Served {
     ) -> impl Future<Output = Result<Response<Sent>, Infallible>> {
         let (in_flight, version) = (InFlight::new(&self.activity), request.version());
         let is_http2 = version == Version::HTTP_2;
-        if is_http2 && let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse()) {
+        if is_http2
+            && let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse())
+        {
             request.headers_mut().insert(HOST, host);
         }
         let response = if tunnels && !is_http2 && request.method() == Method::CONNECT {
-            *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) = Some(hyper::upgrade::on(request));
+            *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(hyper::upgrade::on(request));
             ready(Response::default()).boxed()
         } else {
-            let connection = Connection { remote: self.activity.remote, tls: self.protocol.options.tls.is_some() };
-            (self.handler)(request.map(|body| Received::wrap(body, &self.activity)), connection)
+            let connection = Connection {
+                remote: self.activity.remote,
+                tls: self.protocol.options.tls.is_some(),
+            };
+            (self.handler)(
+                request.map(|body| Received::wrap(body, &self.activity)),
+                connection,
+            )
         };
         Metered::new(response, Future::poll).map(move |mut response| {
-            if !is_http2 && self.draining.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            if !is_http2
+                && self.draining.is_cancelled()
+                && response.status() != StatusCode::SWITCHING_PROTOCOLS
+            {
+                response
+                    .headers_mut()
+                    .insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(Sent::wrap(response, version, in_flight))
         })
@@ -170,7 +211,12 @@ impl Served {
             };
             if waited < limit {
                 // No phase that begins meanwhile times out earlier.
-                sleep((limit - waited).min(stall_timeout).min(options.idle_timeout)).await;
+                sleep(
+                    (limit - waited)
+                        .min(stall_timeout)
+                        .min(options.idle_timeout),
+                )
+                .await;
             } else if is_kept_alive {
                 // Gracefully: HTTP/2 may still hold the end of a response.
                 self.activity.progress();

@@ -92,10 +92,13 @@ pub(crate) struct Connection {
 }
 
 /// Answers requests. Those of HTTP/2 have their authority in the `Host` header too.
-pub(crate) type Handler = Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
+pub(crate) type Handler =
+    Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// Makes a [`Handler`] of a function.
-pub(crate) fn handler<F>(respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static) -> Handler
+pub(crate) fn handler<F>(
+    respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static,
+) -> Handler
 where
     F: Future<Output = Response> + Send + 'static,
 {
@@ -137,7 +140,9 @@ impl Acceptor {
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.0.drain.cancel();
         self.0.connections.close();
-        let finished = tokio::time::timeout(limit, self.0.connections.wait()).await.is_ok();
+        let finished = tokio::time::timeout(limit, self.0.connections.wait())
+            .await
+            .is_ok();
         if !finished {
             self.0.cut.cancel();
         }
@@ -164,21 +169,38 @@ impl Server {
     pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
         let listener: Listener = listener.into();
         listener.raise_backlog();
-        let (mut http1, mut http2) = (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()));
-        http1.max_buf_size(options.buffer_bytes).header_read_timeout(None);
+        let (mut http1, mut http2) = (
+            http1::Builder::new(),
+            http2::Builder::new(TokioExecutor::new()),
+        );
+        http1
+            .max_buf_size(options.buffer_bytes)
+            .header_read_timeout(None);
         http2
             .max_concurrent_streams(MAX_STREAMS)
             .max_send_buf_size(options.buffer_bytes)
             .max_header_list_size(options.buffer_bytes as u32);
-        let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize / 3 * 2);
+        let descriptors = getrlimit(Resource::Nofile)
+            .current
+            .map_or(usize::MAX, |limit| limit as usize / 3 * 2);
         let table = Arc::new(Table::new(options.max_connections.min(descriptors)));
-        Server { listener: Arc::new(listener.into()), table, protocol: Arc::new(Protocol { options, http1, http2 }) }
+        Server {
+            listener: Arc::new(listener.into()),
+            table,
+            protocol: Arc::new(Protocol {
+                options,
+                http1,
+                http2,
+            }),
+        }
     }
 
     /// Serves with one acceptor until `tasks` are stopped.
     pub(crate) fn spawn(self, handler: Handler, tasks: &Tasks) {
         let group = tasks.clone();
-        tasks.spawn("accept", async move { self.accept(handler, &Acceptor::default(), &group).await });
+        tasks.spawn("accept", async move {
+            self.accept(handler, &Acceptor::default(), &group).await
+        });
     }
 
     /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of `tasks`.
@@ -192,13 +214,22 @@ impl Server {
             };
             match accepted {
                 Ok((stream, remote)) => match self.table.admit(remote, acceptor) {
-                    Some(slot) => connection::spawn(stream, slot, self.protocol.clone(), handler.clone(), tasks),
+                    Some(slot) => connection::spawn(
+                        stream,
+                        slot,
+                        self.protocol.clone(),
+                        handler.clone(),
+                        tasks,
+                    ),
                     None => tracing::debug!(?remote, "refused a connection: all others are busy"),
                 },
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a connection");
-                    if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) {
+                    if matches!(
+                        Errno::from_io_error(&error),
+                        Some(Errno::MFILE | Errno::NFILE)
+                    ) {
                         self.table.shed();
                     }
                     tokio::time::sleep(ACCEPT_PAUSE).await;

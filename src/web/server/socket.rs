@@ -78,7 +78,11 @@ pub(super) struct Socket {
 
 impl Socket {
     pub(super) fn new(stream: Stream, slot: Slot) -> Socket {
-        Socket { stream, slot, resets: false }
+        Socket {
+            stream,
+            slot,
+            resets: false,
+        }
     }
 
     /// Whether a TCP client begins with the preface of HTTP/2. It only peeks: if hyper gets the first bytes apart from the
@@ -102,7 +106,10 @@ impl Socket {
     }
 
     fn report(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        self.slot.activity.write_blocked.store(written.is_pending(), Relaxed);
+        self.slot
+            .activity
+            .write_blocked
+            .store(written.is_pending(), Relaxed);
         if let Poll::Ready(Ok(PROGRESS_BYTES..)) = written {
             self.slot.activity.progress();
         }
@@ -114,19 +121,29 @@ impl Drop for Socket {
     fn drop(&mut self) {
         // After a plain close the kernel would keep megabytes for a client that does not read.
         let activity = &self.slot.activity;
-        activity.reset_on_close.fetch_or(activity.write_blocked.load(Relaxed), Relaxed);
+        activity
+            .reset_on_close
+            .fetch_or(activity.write_blocked.load(Relaxed), Relaxed);
         self.apply_reset();
     }
 }
 
 impl AsyncRead for Socket {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.apply_reset();
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.report(written)

@@ -46,7 +46,10 @@ impl Drop for Slot {
 
 impl Table {
     pub(super) fn new(limit: usize) -> Table {
-        Table { limit, open: Mutex::default() }
+        Table {
+            limit,
+            open: Mutex::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -65,7 +68,11 @@ impl Table {
         open.last_id += 1;
         let (id, activity) = (open.last_id, Arc::new(Activity::new(remote, acceptor)));
         open.connections.insert(id, activity.clone());
-        Some(Slot { table: self.clone(), id, activity })
+        Some(Slot {
+            table: self.clone(),
+            id,
+            activity,
+        })
     }
 
     /// Closes some connections that wait for their clients.
@@ -84,7 +91,11 @@ impl Open {
             *shares.entry(origin(activity.remote)).or_default() += 1;
         }
         let mut candidates = Vec::new();
-        for (&id, activity) in self.connections.iter().filter(|(_, activity)| !activity.upgraded.load(Relaxed)) {
+        for (&id, activity) in self
+            .connections
+            .iter()
+            .filter(|(_, activity)| !activity.upgraded.load(Relaxed))
+        {
             let (from, (phase, waited)) = (origin(activity.remote), activity.phase(now));
             let (share, waits) = (shares[&from], phase != Phase::Working);
             if waits || (share > total / 2 && admitting.is_some_and(|new| origin(new) != from)) {
@@ -93,7 +104,10 @@ impl Open {
             }
         }
         candidates.sort_unstable();
-        for (_, id) in candidates.iter().take(candidates.len().div_ceil(SHED_ONE_IN)) {
+        for (_, id) in candidates
+            .iter()
+            .take(candidates.len().div_ceil(SHED_ONE_IN))
+        {
             if let Some(activity) = self.connections.remove(id) {
                 activity.cut.cancel();
             }
@@ -103,7 +117,9 @@ impl Open {
 
 /// An IPv4 address, or the /64 that one IPv6 host has.
 fn origin(remote: Remote) -> Option<IpAddr> {
-    let Remote::Tcp(address) = remote else { return None };
+    let Remote::Tcp(address) = remote else {
+        return None;
+    };
     Some(match address.ip().to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
         ip => ip,

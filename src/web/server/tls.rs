@@ -25,7 +25,10 @@ pub(crate) struct Tls(pub(super) TlsAcceptor);
 impl Tls {
     /// Reads a certificate chain and its key from PEM files. Each handshake uses the last usable pair in them.
     pub(crate) fn load(certificate: &Path, key: &Path) -> Result<Tls, WebError> {
-        let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
+        let files = Files {
+            certificate: certificate.to_owned(),
+            key: key.to_owned(),
+        };
         let current = Mutex::new((files.version(), files.read()?));
         let mut config = ServerConfig::builder_with_provider(crypto())
             .with_safe_default_protocol_versions()
@@ -54,19 +57,28 @@ struct Files {
 
 impl Files {
     fn version(&self) -> Version {
-        [&self.certificate, &self.key]
-            .map(|path| path.metadata().ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec())))
+        [&self.certificate, &self.key].map(|path| {
+            path.metadata()
+                .ok()
+                .map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
+        })
     }
 
     fn read(&self) -> Result<Arc<CertifiedKey>, WebError> {
-        let (chain, key) = (pem::certificates(&self.certificate)?, pem::private_key(&self.key)?);
-        CertifiedKey::from_der(chain, key, &crypto()).map(Arc::new).map_err(|error| match error {
-            Error::InconsistentKeys(_) => {
-                WebError::file(&self.key, format!("it is not the key of {}", self.certificate.display()))
-            }
-            Error::InvalidCertificate(error) => WebError::file(&self.certificate, error),
-            error => WebError::file(&self.key, error),
-        })
+        let (chain, key) = (
+            pem::certificates(&self.certificate)?,
+            pem::private_key(&self.key)?,
+        );
+        CertifiedKey::from_der(chain, key, &crypto())
+            .map(Arc::new)
+            .map_err(|error| match error {
+                Error::InconsistentKeys(_) => WebError::file(
+                    &self.key,
+                    format!("it is not the key of {}", self.certificate.display()),
+                ),
+                Error::InvalidCertificate(error) => WebError::file(&self.certificate, error),
+                error => WebError::file(&self.key, error),
+            })
     }
 }
 

@@ -4,13 +4,23 @@
 
 /// How C libraries, Python, Go and Node word the errors of the sandbox, in lower case.
 const PATHS: [&str; 3] = ["permission denied", "eacces", "outside the sandbox"];
-const CALLS: [&str; 6] =
-    ["operation not permitted", "eperm", "name resolution", "resolve host", "failed to connect", "eai_again"];
+const CALLS: [&str; 6] = [
+    "operation not permitted",
+    "eperm",
+    "name resolution",
+    "resolve host",
+    "failed to connect",
+    "eai_again",
+];
 const MOVES: [&str; 1] = ["cross-device link"];
 
 /// How an operator runs a sent program, or else a handler, without the sandbox.
 pub fn opt_out(is_sent: bool) -> &'static str {
-    if is_sent { "set tasks.program_sandbox to false on the worker" } else { "give the handler 'sandbox: false'" }
+    if is_sent {
+        "set tasks.program_sandbox to false on the worker"
+    } else {
+        "give the handler 'sandbox: false'"
+    }
 }
 
 /// The advice for the last denial in what a sandboxed program has printed.

@@ -19,8 +19,14 @@ fn parse(stat: &str) -> Option<Process> {
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
     // The state is that of the main thread, which other threads may outlive. Field 20 counts them.
-    let threads = fields.nth(15).and_then(|threads| threads.parse::<u64>().ok()).unwrap_or(1);
-    Some(Process { parent, dead: matches!(state, "Z" | "X") && threads <= 1 })
+    let threads = fields
+        .nth(15)
+        .and_then(|threads| threads.parse::<u64>().ok())
+        .unwrap_or(1);
+    Some(Process {
+        parent,
+        dead: matches!(state, "Z" | "X") && threads <= 1,
+    })
 }
 
 /// Which processes are meant, each with its descendants.
@@ -39,8 +45,12 @@ impl Roots<'_> {
         match self {
             Roots::Children => process.parent == own,
             Roots::ChildrenOf(parent) => process.parent == parent.as_raw_nonzero().get(),
-            Roots::Environment(wanted) => fs::read(format!("/proc/{pid}/environ"))
-                .is_ok_and(|all| all.split(|byte| *byte == 0).any(|found| wanted.iter().any(|one| one == found))),
+            Roots::Environment(wanted) => {
+                fs::read(format!("/proc/{pid}/environ")).is_ok_and(|all| {
+                    all.split(|byte| *byte == 0)
+                        .any(|found| wanted.iter().any(|one| one == found))
+                })
+            }
         }
     }
 }
@@ -50,7 +60,13 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     let own = getpid().as_raw_nonzero().get();
     let (mut all, mut tops) = (HashMap::new(), HashSet::new());
     for entry in fs::read_dir("/proc")? {
-        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
+        let Some(pid) = entry?
+            .file_name()
+            .to_str()
+            .and_then(|name| name.parse::<i32>().ok())
+        else {
+            continue;
+        };
         // It may have ended meanwhile. The kernel cuts its name at 15 bytes, also inside a character.
         let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
         if let Some(process) = parse(&String::from_utf8_lossy(&stat)) {
@@ -74,7 +90,9 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
         }
         false
     };
-    let found = all.iter().filter(|(pid, process)| !process.dead && descends(**pid));
+    let found = all
+        .iter()
+        .filter(|(pid, process)| !process.dead && descends(**pid));
     Ok(found.filter_map(|(pid, _)| Pid::from_raw(*pid)).collect())
 }
 
@@ -85,10 +103,14 @@ pub fn of(ancestor: Pid) -> io::Result<Vec<Pid>> {
 
 /// The other children of this process's parent that have this name.
 pub fn siblings(name: &str) -> io::Result<Vec<Pid>> {
-    let Some(parent) = getppid() else { return Ok(Vec::new()) };
+    let Some(parent) = getppid() else {
+        return Ok(Vec::new());
+    };
     let is_sibling = |pid: &Pid| {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
-        let is_child = parse(&stat).is_some_and(|process| process.parent == parent.as_raw_nonzero().get());
+        let stat =
+            fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
+        let is_child =
+            parse(&stat).is_some_and(|process| process.parent == parent.as_raw_nonzero().get());
         is_child && *pid != getpid() && stat.contains(&format!(" ({name}) "))
     };
     Ok(of(parent)?.into_iter().filter(is_sibling).collect())
@@ -114,13 +136,17 @@ pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
 
 /// Sends a signal to this process's descendants.
 pub fn signal(signal: Signal) -> io::Result<()> {
-    living(Roots::Children, false)?.into_iter().for_each(|pid| send(pid, signal));
+    living(Roots::Children, false)?
+        .into_iter()
+        .for_each(|pid| send(pid, signal));
     Ok(())
 }
 
 /// A descendant that this process may not signal, as a command under `sudo`.
 pub fn foreign() -> io::Result<Option<Pid>> {
-    Ok(living(Roots::Children, false)?.into_iter().find(|pid| is_foreign(*pid)))
+    Ok(living(Roots::Children, false)?
+        .into_iter()
+        .find(|pid| is_foreign(*pid)))
 }
 
 fn is_foreign(pid: Pid) -> bool {
@@ -143,13 +169,22 @@ mod tests {
             let process = parse(&format!("12 ({name}) {rest}")).unwrap();
             assert_eq!((process.parent, process.dead), (7, false), "{name}");
         }
-        assert!(parse("12 (sh) Z 7 1").unwrap().dead && parse("12 (sh) S").is_none() && parse("").is_none());
+        assert!(
+            parse("12 (sh) Z 7 1").unwrap().dead
+                && parse("12 (sh) S").is_none()
+                && parse("").is_none()
+        );
     }
 
     #[test]
     fn a_process_lives_on_after_the_end_of_its_main_thread() {
-        let dead =
-            |threads| parse(&format!("12 (a) Z 7 1 1 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 {threads} 0 9")).unwrap().dead;
+        let dead = |threads| {
+            parse(&format!(
+                "12 (a) Z 7 1 1 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 {threads} 0 9"
+            ))
+            .unwrap()
+            .dead
+        };
         assert!(dead(1) && !dead(2));
     }
 
@@ -161,8 +196,14 @@ mod tests {
         };
         let mark = getpid().as_raw_nonzero().to_string();
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", "printf миниатюры.sh >/proc/$$/comm; echo; read line"]).env("CUT_NAME", &mark);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        command
+            .args(["-c", "printf миниатюры.sh >/proc/$$/comm; echo; read line"])
+            .env("CUT_NAME", &mark);
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         let killed = kill(Roots::Environment(&[format!("CUT_NAME={mark}").into()])).unwrap();
         assert_eq!((killed, child.wait().unwrap().code()), (1, None));

@@ -47,11 +47,22 @@ pub struct Folder {
 impl Folder {
     /// Creates it, with the parameters and an empty output folder.
     pub async fn create(context: &TaskContext) -> Result<Self, WorkError> {
-        let scratch = context.content.repo().scratch().map_err(ContentError::from)?;
-        let path = scratch.join(format!("{:.ID_CHARS$}.{}", context.task.to_string(), context.fence));
-        let folder =
-            Folder { path: std::path::absolute(&path).map_err(|e| io(&path, e))?, lent: AtomicBool::new(false) };
-        let params = serde_json::to_vec(&context.params).map_err(|e| WorkError::failed(e.to_string()))?;
+        let scratch = context
+            .content
+            .repo()
+            .scratch()
+            .map_err(ContentError::from)?;
+        let path = scratch.join(format!(
+            "{:.ID_CHARS$}.{}",
+            context.task.to_string(),
+            context.fence
+        ));
+        let folder = Folder {
+            path: std::path::absolute(&path).map_err(|e| io(&path, e))?,
+            lent: AtomicBool::new(false),
+        };
+        let params =
+            serde_json::to_vec(&context.params).map_err(|e| WorkError::failed(e.to_string()))?;
         folder
             .blocking(move |path| {
                 for part in ["output", "tmp"] {
@@ -91,7 +102,8 @@ impl Folder {
 
     /// Whether the files take more than `limit` bytes on the disk.
     pub async fn takes_more_than(&self, limit: u64) -> Result<bool, WorkError> {
-        self.blocking(move |path| Ok(disk_space(path) > limit)).await
+        self.blocking(move |path| Ok(disk_space(path) > limit))
+            .await
     }
 
     /// Returns when the files take more than `limit` bytes on the disk.
@@ -118,17 +130,28 @@ impl Folder {
                     bytes = bytes.saturating_add(found.len());
                 } else if found.is_symlink() {
                     if will_dangle(entry, path)? {
-                        special = entry.strip_prefix(path).ok().map(|link| Output::Dangling(link.into()));
+                        special = entry
+                            .strip_prefix(path)
+                            .ok()
+                            .map(|link| Output::Dangling(link.into()));
                     }
                 } else if !found.is_dir() {
-                    special = entry.strip_prefix(path).ok().map(|file| Output::Special(file.into()));
+                    special = entry
+                        .strip_prefix(path)
+                        .ok()
+                        .map(|file| Output::Special(file.into()));
                 }
                 Ok(())
             });
             match walked {
                 Ok(()) if count == 1 => Ok(Output::Empty),
                 Ok(()) => Ok(special.unwrap_or(Output::Files(bytes))),
-                Err(error) if matches!(error.kind(), ErrorKind::InvalidFilename | ErrorKind::PermissionDenied) => {
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::InvalidFilename | ErrorKind::PermissionDenied
+                    ) =>
+                {
                     Ok(Output::Unreadable(error))
                 }
                 Err(error) => Err(error),
@@ -165,7 +188,9 @@ impl Drop for Folder {
 
 /// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative link within the output.
 fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
-    let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else { return Ok(false) };
+    let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else {
+        return Ok(false);
+    };
     let stays = target.starts_with(folder.join("output")) && link.read_link()?.is_relative();
     Ok(!stays && target != folder && target.starts_with(folder.parent().unwrap_or(&folder)))
 }
@@ -183,10 +208,20 @@ pub fn remove(path: &Path) {
 pub fn disk_space(folder: &Path) -> u64 {
     let (mut bytes, mut open, mut linked) = (0, vec![folder.to_owned()], HashSet::new());
     while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().map_while(Result::ok) {
-            let Ok(found) = entry.metadata() else { continue };
+        for entry in fs::read_dir(folder)
+            .into_iter()
+            .flatten()
+            .map_while(Result::ok)
+        {
+            let Ok(found) = entry.metadata() else {
+                continue;
+            };
             let is_counted = found.is_file() && found.nlink() > 1 && !linked.insert(found.ino());
-            bytes += if is_counted { ENTRY_BYTES } else { ENTRY_BYTES.max(found.blocks() * 512) };
+            bytes += if is_counted {
+                ENTRY_BYTES
+            } else {
+                ENTRY_BYTES.max(found.blocks() * 512)
+            };
             if found.is_dir() {
                 open.push(entry.path());
             }
@@ -196,7 +231,10 @@ pub fn disk_space(folder: &Path) -> u64 {
 }
 
 /// Calls `visit` for `path` and everything below it; follows no symbolic links.
-pub fn entries(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>) -> std::io::Result<()> {
+pub fn entries(
+    path: &Path,
+    visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>,
+) -> std::io::Result<()> {
     let mut open = vec![path.to_owned()];
     while let Some(path) = open.pop() {
         let found = fs::symlink_metadata(&path)?;
@@ -227,7 +265,11 @@ mod tests {
                 fs::rename(&deep, outer.join("d".repeat(250))).unwrap();
                 fs::rename(&outer, &deep).unwrap();
             }
-            fs::write(part.join("large"), crate::base::random::bytes::<65_536>().repeat(16)).unwrap();
+            fs::write(
+                part.join("large"),
+                crate::base::random::bytes::<65_536>().repeat(16),
+            )
+            .unwrap();
         }
         assert!(disk_space(folder.path()) > 4 << 20);
     }

@@ -63,11 +63,18 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
         return Ok(run(job, command(job, None).envs(&env).stdout(io::stderr())).into());
     };
     for file in files(shared)? {
-        let name = file.strip_prefix("input").ok().filter(|name| *name != Path::new("")).unwrap_or(&file);
+        let name = file
+            .strip_prefix("input")
+            .ok()
+            .filter(|name| *name != Path::new(""))
+            .unwrap_or(&file);
         let end = run_on(job, &env, &file, &Path::new("output").join(name));
         let end = end.unwrap_or_else(|error| End::NoFile(error.to_string()));
         if end != End::Exited(0) {
-            return Ok(Report { end, file: Some(name.to_string_lossy().into_owned()) });
+            return Ok(Report {
+                end,
+                file: Some(name.to_string_lossy().into_owned()),
+            });
         }
     }
     Ok(End::Exited(0).into())
@@ -92,12 +99,20 @@ fn run_on(job: &Job, env: &Environment, file: &Path, result: &Path) -> io::Resul
         return Err(io::Error::other("it is a symbolic link"));
     }
     result.parent().map_or(Ok(()), fs::create_dir_all)?;
-    Ok(run(job, command(job, Some(file)).envs(env).stdin(File::open(file)?).stdout(File::create(result)?)))
+    Ok(run(
+        job,
+        command(job, Some(file))
+            .envs(env)
+            .stdin(File::open(file)?)
+            .stdout(File::create(result)?),
+    ))
 }
 
 fn run(job: &Job, command: &mut Command) -> End {
     match command.status() {
-        Ok(status) => status.code().map_or_else(|| End::Signal(status.signal().unwrap_or(0)), End::Exited),
+        Ok(status) => status
+            .code()
+            .map_or_else(|| End::Signal(status.signal().unwrap_or(0)), End::Exited),
         Err(error) => not_started(job, &error),
     }
 }
@@ -106,7 +121,12 @@ fn run(job: &Job, command: &mut Command) -> End {
 pub fn command(job: &Job, file: Option<&Path>) -> Command {
     let mut arguments: Vec<OsString> = job.command[1..].iter().map(Into::into).collect();
     // Only a whole argument: within one, a shell could take the file's name for code.
-    match (file, arguments.iter().position(|argument| argument == PLACEHOLDER)) {
+    match (
+        file,
+        arguments
+            .iter()
+            .position(|argument| argument == PLACEHOLDER),
+    ) {
         (Some(file), Some(at)) => arguments[at] = file.into(),
         (file, _) => arguments.extend(file.map(Into::into)),
     }
@@ -114,7 +134,11 @@ pub fn command(job: &Job, file: Option<&Path>) -> Command {
     platform::allow_huge_pages();
     let mut command = Command::new(&job.command[0]);
     // A process group of its own: scripts end their children by `kill 0`.
-    command.args(arguments).env_remove(ENVIRONMENT).stdin(Stdio::null()).process_group(0);
+    command
+        .args(arguments)
+        .env_remove(ENVIRONMENT)
+        .stdin(Stdio::null())
+        .process_group(0);
     command
 }
 
@@ -132,10 +156,15 @@ pub fn not_started(job: &Job, error: &io::Error) -> End {
         (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => CRLF.into(),
         (Some(Errno::NOENT), Some(line)) => format!("its interpreter {:?} is missing", line.trim()),
         (Some(Errno::ACCESS), Some(line)) if job.sandbox.is_some() => {
-            format!("it is not executable, or its interpreter {:?} is outside the sandbox", line.trim())
+            format!(
+                "it is not executable, or its interpreter {:?} is outside the sandbox",
+                line.trim()
+            )
         }
         (Some(Errno::NOEXEC), None) => {
-            format!("{error}; a script needs a first line such as #!/bin/sh, in UTF-8 without a byte order mark")
+            format!(
+                "{error}; a script needs a first line such as #!/bin/sh, in UTF-8 without a byte order mark"
+            )
         }
         _ => error.to_string(),
     })

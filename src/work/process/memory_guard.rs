@@ -56,7 +56,9 @@ impl MemoryGuard {
     /// Returns the attempt's end if the guard has killed it.
     pub fn stop(self) -> io::Result<Option<End>> {
         drop(self.stop);
-        self.thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        self.thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
@@ -67,7 +69,9 @@ fn reserve(limit: u64) -> u64 {
 
 /// The free bytes beyond the reserve.
 fn headroom() -> u64 {
-    cgroup_memory().map_or(u64::MAX, |memory| memory.available.saturating_sub(reserve(memory.total)))
+    cgroup_memory().map_or(u64::MAX, |memory| {
+        memory.available.saturating_sub(reserve(memory.total))
+    })
 }
 
 fn watch(lock: File, stopped: &Receiver<()>) -> io::Result<Option<End>> {
@@ -78,7 +82,9 @@ fn watch(lock: File, stopped: &Receiver<()>) -> io::Result<Option<End>> {
             let processes = descendants::of(getpid())?;
             let used = usage::memory(getpid(), &processes, u64::MAX);
             if is_paused || used >= SMALL_ATTEMPT {
-                processes.iter().for_each(|pid| descendants::send(*pid, Signal::STOP));
+                processes
+                    .iter()
+                    .for_each(|pid| descendants::send(*pid, Signal::STOP));
                 is_paused = true;
                 if let Some(end) = kill_if_largest(&lock)? {
                     // The lock lasts until this process exits, when the attempt's memory is free.
@@ -101,15 +107,26 @@ fn watch(lock: File, stopped: &Receiver<()>) -> io::Result<Option<End>> {
 /// Keeps the lock if it kills.
 fn kill_if_largest(lock: &File) -> io::Result<Option<End>> {
     lock.lock()?;
-    let size = |supervisor: Pid| descendants::of(supervisor).map(|processes| usage::memory(supervisor, &processes, 0));
+    let size = |supervisor: Pid| {
+        descendants::of(supervisor).map(|processes| usage::memory(supervisor, &processes, 0))
+    };
     let used = size(getpid())?;
-    let others: Vec<u64> = descendants::siblings(supervisor::NAME)?.into_iter().map(size).collect::<io::Result<_>>()?;
+    let others: Vec<u64> = descendants::siblings(supervisor::NAME)?
+        .into_iter()
+        .map(size)
+        .collect::<io::Result<_>>()?;
 
     // An attempt that is too small to be paused never gives way.
-    let is_largest = used > 0 && others.into_iter().all(|other| other <= used || other < SMALL_ATTEMPT);
+    let is_largest = used > 0
+        && others
+            .into_iter()
+            .all(|other| other <= used || other < SMALL_ATTEMPT);
     if is_largest && headroom() == 0 {
         descendants::kill(Roots::Children)?;
-        return Ok(Some(End::CgroupMemory { used, limit: cgroup_memory().map_or(0, |memory| memory.total) }));
+        return Ok(Some(End::CgroupMemory {
+            used,
+            limit: cgroup_memory().map_or(0, |memory| memory.total),
+        }));
     }
     lock.unlock().map(|()| None)
 }

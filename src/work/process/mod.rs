@@ -97,11 +97,26 @@ impl std::panic::RefUnwindSafe for ProcessHandler {}
 impl ProcessHandler {
     /// A handler that runs this program with these arguments.
     pub fn new(command: Vec<String>, limits: ProcessLimits) -> Self {
-        Self::from_table(HandlerTable { command, ..HandlerTable::default() }, limits, Vec::new())
+        Self::from_table(
+            HandlerTable {
+                command,
+                ..HandlerTable::default()
+            },
+            limits,
+            Vec::new(),
+        )
     }
 
-    pub(super) fn from_table(table: HandlerTable, limits: ProcessLimits, private: Vec<PathBuf>) -> Self {
-        let slots = Arc::new(Semaphore::new(table.slots.map_or(Semaphore::MAX_PERMITS, |slots| slots as usize)));
+    pub(super) fn from_table(
+        table: HandlerTable,
+        limits: ProcessLimits,
+        private: Vec<PathBuf>,
+    ) -> Self {
+        let slots = Arc::new(Semaphore::new(
+            table
+                .slots
+                .map_or(Semaphore::MAX_PERMITS, |slots| slots as usize),
+        ));
         ProcessHandler {
             table: Arc::new(table),
             limits,
@@ -140,7 +155,10 @@ impl ProcessHandler {
 
     /// Looks for the Python that runs bundles. It blocks.
     pub(super) fn refresh_python(&self) {
-        self.python.refresh(self.search_path().as_ref(), self.sandbox().ok().flatten().as_ref());
+        self.python.refresh(
+            self.search_path().as_ref(),
+            self.sandbox().ok().flatten().as_ref(),
+        );
     }
 
     pub(super) fn python(&self) -> Option<Python> {
@@ -150,7 +168,8 @@ impl ProcessHandler {
     /// The `PATH` of its program.
     fn search_path(&self) -> String {
         let own = self.table.env.get("PATH").cloned();
-        own.or_else(|| std::env::var("PATH").ok()).unwrap_or_else(|| "/usr/bin:/bin".into())
+        own.or_else(|| std::env::var("PATH").ok())
+            .unwrap_or_else(|| "/usr/bin:/bin".into())
     }
 
     /// Says why no attempt could start. It blocks.
@@ -181,30 +200,73 @@ impl ProcessHandler {
         }
         let folder = Folder::create(&context).await?;
         let launch = prepare::prepare(&self, &folder, &context).boxed().await?;
-        let verdict = context.without_blocks(self.supervise(&folder, &context, &launch)).await?;
-        self.conclude(verdict, &launch.name, &folder, &context).await
+        let verdict = context
+            .without_blocks(self.supervise(&folder, &context, &launch))
+            .await?;
+        self.conclude(verdict, &launch.name, &folder, &context)
+            .await
     }
 
     /// Runs the program below a supervisor. When this future is dropped, the supervisor sees its standard input
     /// end, kills all processes and removes the folder.
-    async fn supervise(&self, folder: &Folder, context: &TaskContext, launch: &Launch) -> Result<Verdict, WorkError> {
-        let ProcessLimits { time, memory, processes, disk } = self.limits;
+    async fn supervise(
+        &self,
+        folder: &Folder,
+        context: &TaskContext,
+        launch: &Launch,
+    ) -> Result<Verdict, WorkError> {
+        let ProcessLimits {
+            time,
+            memory,
+            processes,
+            disk,
+        } = self.limits;
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (repo, task, fence) = (context.content.repo().dir().to_owned(), context.task, context.fence);
+        let (repo, task, fence) = (
+            context.content.repo().dir().to_owned(),
+            context.task,
+            context.fence,
+        );
         let handler = self.clone();
-        let prepared = crate::base::spawn_blocking(move || (printed::prepare(&repo, &task, &fence), handler.sandbox()));
+        let prepared = crate::base::spawn_blocking(move || {
+            (printed::prepare(&repo, &task, &fence), handler.sandbox())
+        });
         let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
         let printed = printed.map_err(|e| io(folder.path(), e))?;
         let (command, each) = (launch.command.clone(), launch.each.clone());
-        let refused = |why| WorkError::Failed { message: format!("{} is not run: {why}", command[0]), retryable: true };
-        let (sandbox, grace_ms) = (sandbox.map_err(refused)?, self.table.grace.unwrap_or(GRACE).as_millis() as u64);
+        let refused = |why| WorkError::Failed {
+            message: format!("{} is not run: {why}", command[0]),
+            retryable: true,
+        };
+        let (sandbox, grace_ms) = (
+            sandbox.map_err(refused)?,
+            self.table.grace.unwrap_or(GRACE).as_millis() as u64,
+        );
         let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
-        let job = Job { command, sandbox, each, time_ms, grace_ms, memory, processes, disk, printed };
+        let job = Job {
+            command,
+            sandbox,
+            each,
+            time_ms,
+            grace_ms,
+            memory,
+            processes,
+            disk,
+            printed,
+        };
         let here = folder.path();
-        let order =
-            Order { job, folder: here.into(), task_env: task_env(here, context), handler_env: launch.env.clone() };
+        let order = Order {
+            job,
+            folder: here.into(),
+            task_env: task_env(here, context),
+            handler_env: launch.env.clone(),
+        };
 
-        let mut supervisor = self.supervisors.assign(&order).await.map_err(|e| internal("cannot be started", e))?;
+        let mut supervisor = self
+            .supervisors
+            .assign(&order)
+            .await
+            .map_err(|e| internal("cannot be started", e))?;
         folder.lend(true);
         let verdict = supervisor.verdict().await;
         folder.lend(false);
@@ -215,7 +277,10 @@ impl ProcessHandler {
                 Ok(verdict)
             }
             verdict => {
-                let status = supervisor.stop().await.map_err(|e| internal("does not end", e))?;
+                let status = supervisor
+                    .stop()
+                    .await
+                    .map_err(|e| internal("does not end", e))?;
                 if !status.success() {
                     kill_orphans(here).await?;
                 }
@@ -253,16 +318,32 @@ fn task_env(here: &Path, context: &TaskContext) -> launcher::Environment {
         ("IPFS_KIT_TASK", context.task.to_string()),
         ("IPFS_KIT_FENCE", context.fence.to_string()),
     ];
-    tmp.into_iter().chain(others).map(|(name, value)| (name.into(), value)).collect()
+    tmp.into_iter()
+        .chain(others)
+        .map(|(name, value)| (name.into(), value))
+        .collect()
 }
 
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.
 async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
-    let marks = TMP_VARIABLES.map(|name| [name.as_bytes(), b"=", here.join("tmp").as_os_str().as_bytes()].concat());
+    let marks = TMP_VARIABLES.map(|name| {
+        [
+            name.as_bytes(),
+            b"=",
+            here.join("tmp").as_os_str().as_bytes(),
+        ]
+        .concat()
+    });
     for _ in 0..KILL_ROUNDS {
         let marks = marks.clone();
-        let killing = crate::base::spawn_blocking(move || descendants::kill(Roots::Environment(&marks)));
-        if killing.await.map_err(|_| WorkError::Stopped)?.map_err(|e| io(Path::new("/proc"), e))? == 0 {
+        let killing =
+            crate::base::spawn_blocking(move || descendants::kill(Roots::Environment(&marks)));
+        if killing
+            .await
+            .map_err(|_| WorkError::Stopped)?
+            .map_err(|e| io(Path::new("/proc"), e))?
+            == 0
+        {
             break;
         }
         tokio::time::sleep(KILL_PAUSE).await;
@@ -272,15 +353,31 @@ async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
 
 /// Adds the content of the output folder.
 async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
-    let options = AddOptions { pin: false, hidden: true, hold: context.owner.clone(), ..AddOptions::default() };
+    let options = AddOptions {
+        pin: false,
+        hidden: true,
+        hold: context.owner.clone(),
+        ..AddOptions::default()
+    };
     let path = folder.output();
     // Offline, because the runner announces the result.
-    let added = context.content.offline().add_path(&path, true, options).boxed().await?;
-    Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
+    let added = context
+        .content
+        .offline()
+        .add_path(&path, true, options)
+        .boxed()
+        .await?;
+    Ok(TaskResult {
+        cid: Some(added.cid),
+        bytes: added.size,
+    })
 }
 
 fn internal(what: &str, error: impl std::fmt::Display) -> WorkError {
-    WorkError::Failed { message: format!("the supervisor of the task's program {what}: {error}"), retryable: true }
+    WorkError::Failed {
+        message: format!("the supervisor of the task's program {what}: {error}"),
+        retryable: true,
+    }
 }
 
 fn io(path: &Path, source: std::io::Error) -> WorkError {

@@ -34,20 +34,34 @@ impl Supervisor {
         // Not the binary's path, where an upgrade may have put another one or none.
         let mut command = Command::new("/proc/self/exe");
         command.arg0(supervisor::NAME).arg(supervisor::ARGUMENT);
-        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         // A process group of its own, so that Ctrl-C in the daemon's terminal does not reach it.
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).process_group(0);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::inherit())
+            .process_group(0);
 
         let mut process = command.spawn()?;
         let orders = process.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let verdicts = process.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        Ok(Supervisor { process, orders, verdicts: BufReader::new(verdicts) })
+        Ok(Supervisor {
+            process,
+            orders,
+            verdicts: BufReader::new(verdicts),
+        })
     }
 
     /// Waits for the end of its attempt; `None` if it has failed or was ended from outside.
     pub async fn verdict(&mut self) -> Option<Verdict> {
         let mut line = String::new();
-        (&mut self.verdicts).take(MAX_VERDICT_BYTES).read_line(&mut line).await.ok()?;
+        (&mut self.verdicts)
+            .take(MAX_VERDICT_BYTES)
+            .read_line(&mut line)
+            .await
+            .ok()?;
         serde_json::from_str(&line).ok()
     }
 
@@ -90,11 +104,13 @@ impl Pool {
     }
 
     pub fn keep(&self, supervisor: Supervisor) {
-        self.idle().push((supervisor, time::since_boot() + IDLE_TIMEOUT));
+        self.idle()
+            .push((supervisor, time::since_boot() + IDLE_TIMEOUT));
     }
 
     /// Ends the supervisors that have been idle for too long.
     pub fn trim(&self) {
-        self.idle().retain(|(_, expiry)| *expiry > time::since_boot());
+        self.idle()
+            .retain(|(_, expiry)| *expiry > time::since_boot());
     }
 }

@@ -90,13 +90,24 @@ pub(super) async fn prepare(
         each: context.invocation.each.clone(),
         ..Launch::default()
     };
-    let mut preparation = Preparation { handler, folder, context, launch };
+    let mut preparation = Preparation {
+        handler,
+        folder,
+        context,
+        launch,
+    };
 
     match context.invocation.program {
         _ if context.kind != SENT_KIND => preparation.link_modules().await?,
-        Some(root) if context.invocation.is_bundle => preparation.unpack_bundle(root).boxed().await?,
+        Some(root) if context.invocation.is_bundle => {
+            preparation.unpack_bundle(root).boxed().await?
+        }
         Some(file) => preparation.write_program(file).await?,
-        None => return Err(WorkError::failed(format!("the parameter {PROGRAM} has no CID of a program"))),
+        None => {
+            return Err(WorkError::failed(format!(
+                "the parameter {PROGRAM} has no CID of a program"
+            )));
+        }
     }
     if let Some(input) = context.input {
         preparation.write_input(input).boxed().await?;
@@ -109,7 +120,11 @@ impl Preparation<'_> {
         let shared = self.shared_entries(input).await?;
         let events = match shared.is_empty() {
             true => self.context.content.walk(input).boxed(),
-            false => self.context.content.walk_except(input, shared.iter().map(|e| e.name.clone()).collect()).boxed(),
+            false => self
+                .context
+                .content
+                .walk_except(input, shared.iter().map(|e| e.name.clone()).collect())
+                .boxed(),
         };
 
         // A small DAG can stand for any number of files.
@@ -124,14 +139,19 @@ impl Preparation<'_> {
         };
         if outgrown {
             let limit = limit >> 20;
-            return Err(WorkError::failed(format!("the input takes more than {limit} MiB, the limit tasks.disk")));
+            return Err(WorkError::failed(format!(
+                "the input takes more than {limit} MiB, the limit tasks.disk"
+            )));
         }
         self.folder.protect_input().await?;
 
         for entry in shared {
             check_name(&entry.name).map_err(ContentError::from)?;
             let lease = self.lease(input, entry.cid, Usage::Input, None).await?;
-            blocking(&out.join(OsStr::from_bytes(&entry.name)), move |target| lease.tree().link_to(target)).await?;
+            blocking(&out.join(OsStr::from_bytes(&entry.name)), move |target| {
+                lease.tree().link_to(target)
+            })
+            .await?;
         }
         Ok(())
     }
@@ -150,7 +170,13 @@ impl Preparation<'_> {
 
     async fn write_program(&self, program: Cid) -> Result<(), WorkError> {
         let path = self.folder.path().join(SENT_PROGRAM);
-        let file = tokio::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o700).open(&path).await;
+        let file = tokio::fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o700)
+            .open(&path)
+            .await;
         let mut file = file.map_err(|error| io(&path, error))?;
 
         let mut pieces = self.context.content.cat(program, None);
@@ -158,33 +184,58 @@ impl Preparation<'_> {
         while let Some(piece) = pieces.try_next().await? {
             bytes += piece.len() as u64;
             if bytes > MAX_SENT_BYTES {
-                return Err(WorkError::failed(format!("the program has more than {} MiB", MAX_SENT_BYTES >> 20)));
+                return Err(WorkError::failed(format!(
+                    "the program has more than {} MiB",
+                    MAX_SENT_BYTES >> 20
+                )));
             }
-            file.write_all(&piece).await.map_err(|error| io(&path, error))?;
+            file.write_all(&piece)
+                .await
+                .map_err(|error| io(&path, error))?;
         }
         file.flush().await.map_err(|error| io(&path, error))
     }
 
     async fn unpack_bundle(&mut self, root: Cid) -> Result<(), WorkError> {
-        let Bundle { manifest, files, environments, .. } = Bundle::read(&self.context.content, root).await?;
+        let Bundle {
+            manifest,
+            files,
+            environments,
+            ..
+        } = Bundle::read(&self.context.content, root).await?;
         self.launch.command = [vec![format!("{FILES}/{}", manifest.entry)], manifest.args].concat();
         self.launch.name = manifest.entry;
         self.launch.env.extend(manifest.env);
 
         let handler = self.handler.clone();
-        spawn_blocking(move || handler.refresh_python()).await.map_err(|_| WorkError::Stopped)?;
+        spawn_blocking(move || handler.refresh_python())
+            .await
+            .map_err(|_| WorkError::Stopped)?;
         let interpreter = self.handler.python.last();
         if manifest.python || !environments.is_empty() {
-            let missing = || WorkError::Unsuited { message: "this worker has no python3 inside its sandbox".into() };
-            let python = self.unpack_libraries(root, &environments, interpreter.as_ref().ok_or_else(missing)?).await?;
+            let missing = || WorkError::Unsuited {
+                message: "this worker has no python3 inside its sandbox".into(),
+            };
+            let python = self
+                .unpack_libraries(
+                    root,
+                    &environments,
+                    interpreter.as_ref().ok_or_else(missing)?,
+                )
+                .await?;
             if manifest.python {
-                self.launch.command.insert(0, python.to_string_lossy().into_owned());
+                self.launch
+                    .command
+                    .insert(0, python.to_string_lossy().into_owned());
             }
         }
 
         let files = self.lease_code(root, files, interpreter.as_ref()).await?;
         self.launch.prepend("PYTHONPATH", &files);
-        blocking(&self.folder.path().join(FILES), move |link| symlink(files, link)).await
+        blocking(&self.folder.path().join(FILES), move |link| {
+            symlink(files, link)
+        })
+        .await
     }
 
     /// Returns the `python3` that imports them.
@@ -198,15 +249,22 @@ impl Preparation<'_> {
             return Ok(interpreter.path.clone());
         }
         let Some(environment) = environments.get(&interpreter.python.environment()) else {
-            let message =
-                format!("the bundle has no libraries for this worker's {}; pack it again", interpreter.python);
+            let message = format!(
+                "the bundle has no libraries for this worker's {}; pack it again",
+                interpreter.python
+            );
             return Err(WorkError::Unsuited { message });
         };
-        let libraries = self.lease_code(root, *environment, Some(interpreter)).await?;
+        let libraries = self
+            .lease_code(root, *environment, Some(interpreter))
+            .await?;
         self.launch.read.push(FOR_LIBRARIES.into());
 
         let venv = self.folder.path().join(VENV);
-        self.launch.env.entry("PATH".into()).or_insert_with(|| self.handler.search_path());
+        self.launch
+            .env
+            .entry("PATH".into())
+            .or_insert_with(|| self.handler.search_path());
         self.launch.prepend("PATH", &libraries.join("bin"));
         self.launch.prepend("PATH", &venv.join("bin"));
 
@@ -216,7 +274,12 @@ impl Preparation<'_> {
     }
 
     /// Lets the program read and run a folder of its bundle; returns the path.
-    async fn lease_code(&mut self, root: Cid, cid: Cid, python: Option<&Interpreter>) -> Result<PathBuf, WorkError> {
+    async fn lease_code(
+        &mut self,
+        root: Cid,
+        cid: Cid,
+        python: Option<&Interpreter>,
+    ) -> Result<PathBuf, WorkError> {
         let usage = Usage::Code(python.map(|interpreter| interpreter.python.version));
         let lease = self.lease(root, cid, usage, python).await?;
         self.launch.read.push(lease.tree().folder().into());
@@ -245,15 +308,34 @@ impl Preparation<'_> {
         let lease = cache.lease(cid, usage, unpack.boxed()).await?;
 
         self.launch.leases.push(lease.clone());
-        Tree::check_size(self.launch.leases.iter().map(|lease| lease.tree().bytes()).sum(), limit)?;
+        Tree::check_size(
+            self.launch
+                .leases
+                .iter()
+                .map(|lease| lease.tree().bytes())
+                .sum(),
+            limit,
+        )?;
         Ok(lease)
     }
 
     /// Writes a tree's bytecode, in the sandbox and within the attempt's limits.
-    async fn compile(&self, cache: &Cache, tree: &Tree, interpreter: &Interpreter) -> Result<(), WorkError> {
+    async fn compile(
+        &self,
+        cache: &Cache,
+        tree: &Tree,
+        interpreter: &Interpreter,
+    ) -> Result<(), WorkError> {
         let command = interpreter.compiler(&tree.path());
-        let launch = Launch { command, write: vec![tree.folder().into()], ..Launch::default() };
-        let mut compiling = self.handler.supervise(self.folder, self.context, &launch).boxed();
+        let launch = Launch {
+            command,
+            write: vec![tree.folder().into()],
+            ..Launch::default()
+        };
+        let mut compiling = self
+            .handler
+            .supervise(self.folder, self.context, &launch)
+            .boxed();
 
         let verdict = loop {
             let ended = tokio::time::timeout(MEASURE_INTERVAL, &mut compiling).await;
@@ -272,11 +354,15 @@ impl Preparation<'_> {
     async fn link_modules(&mut self) -> Result<(), WorkError> {
         let table = &self.handler.table;
         let is_beside_script = |file: &&PathBuf| {
-            table.command.iter().any(|word| word.ends_with(".py") && Path::new(word).parent() == file.parent())
+            table
+                .command
+                .iter()
+                .any(|word| word.ends_with(".py") && Path::new(word).parent() == file.parent())
         };
         let beside = table.files.iter().filter(is_beside_script);
-        let modules: BTreeMap<_, _> =
-            beside.filter_map(|file| Some((file.file_name()?.to_owned(), file.clone()))).collect();
+        let modules: BTreeMap<_, _> = beside
+            .filter_map(|file| Some((file.file_name()?.to_owned(), file.clone())))
+            .collect();
         if modules.is_empty() || !table.sandbox {
             return Ok(());
         }
@@ -285,7 +371,9 @@ impl Preparation<'_> {
         self.launch.prepend("PYTHONPATH", &links);
         let link = move |links: &Path| {
             fs::create_dir(links)?;
-            modules.iter().try_for_each(|(name, file)| symlink(file, links.join(name)))
+            modules
+                .iter()
+                .try_for_each(|(name, file)| symlink(file, links.join(name)))
         };
         blocking(&links, link).await
     }
@@ -297,5 +385,7 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
 ) -> Result<T, WorkError> {
     let path = path.to_owned();
-    spawn_blocking(move || work(&path).map_err(|error| io(&path, error))).await.map_err(|_| WorkError::Stopped)?
+    spawn_blocking(move || work(&path).map_err(|error| io(&path, error)))
+        .await
+        .map_err(|_| WorkError::Stopped)?
 }

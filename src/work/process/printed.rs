@@ -37,9 +37,16 @@ fn prefix(task: &TaskId, fence: &Fence) -> String {
 pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf> {
     let folder = repo.join(FOLDER);
     fs::create_dir_all(&folder)?;
-    let (files, prefix) = (fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?, prefix(task, fence));
+    let (files, prefix) = (
+        fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?,
+        prefix(task, fence),
+    );
     // The attempt may have run before a restart.
-    for file in files.iter().filter(|file| file.file_name().as_encoded_bytes().starts_with(prefix.as_bytes())) {
+    for file in files.iter().filter(|file| {
+        file.file_name()
+            .as_encoded_bytes()
+            .starts_with(prefix.as_bytes())
+    }) {
         remove(&file.path())?;
     }
     if files.len() > MAX_FILES + SPARE_FILES {
@@ -91,7 +98,12 @@ pub struct Writer {
 impl Writer {
     /// A writer of files that begin with `prefix`.
     pub fn new(prefix: PathBuf) -> Self {
-        Writer { prefix, file: None, before: None, printed: 0 }
+        Writer {
+            prefix,
+            file: None,
+            before: None,
+            printed: 0,
+        }
     }
 
     fn path(&self, offset: u64) -> PathBuf {
@@ -102,7 +114,10 @@ impl Writer {
 
     /// Writes the next bytes.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let full = self.file.as_ref().is_none_or(|(offset, _)| self.printed - offset >= FILE_BYTES);
+        let full = self
+            .file
+            .as_ref()
+            .is_none_or(|(offset, _)| self.printed - offset >= FILE_BYTES);
         if full {
             if let Some(before) = self.before.take() {
                 remove(&self.path(before))?;
@@ -119,19 +134,35 @@ impl Writer {
 }
 
 /// The log of an attempt from `offset` on; waits up to `wait` for more.
-pub async fn printed(repo: PathBuf, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> TaskOutput {
+pub async fn printed(
+    repo: PathBuf,
+    task: TaskId,
+    fence: Fence,
+    offset: u64,
+    wait: Duration,
+) -> TaskOutput {
     let began = time::now();
     loop {
         let repo = repo.clone();
-        let reading = crate::base::spawn_blocking(move || read(&repo.join(FOLDER), &prefix(&task, &fence), offset));
+        let reading = crate::base::spawn_blocking(move || {
+            read(&repo.join(FOLDER), &prefix(&task, &fence), offset)
+        });
         let output = match reading.await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
                 // A file may be removed just when it is to be read.
                 tracing::debug!(%task, %error, "what a task has printed cannot be read");
-                TaskOutput { offset, ..TaskOutput::default() }
+                TaskOutput {
+                    offset,
+                    ..TaskOutput::default()
+                }
             }
-            Err(_) => return TaskOutput { offset, ..TaskOutput::default() },
+            Err(_) => {
+                return TaskOutput {
+                    offset,
+                    ..TaskOutput::default()
+                };
+            }
         };
         if !output.data.is_empty() || began.elapsed() >= wait {
             return output;
@@ -144,19 +175,30 @@ fn read(folder: &Path, prefix: &str, offset: u64) -> io::Result<TaskOutput> {
     let mut files = Vec::new();
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(TaskOutput { offset, ..TaskOutput::default() });
+            return Ok(TaskOutput {
+                offset,
+                ..TaskOutput::default()
+            });
         }
         entries => entries?,
     };
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
-        if let Some(first) = name.to_str().and_then(|name| name.strip_prefix(prefix)?.parse::<u64>().ok()) {
+        if let Some(first) = name
+            .to_str()
+            .and_then(|name| name.strip_prefix(prefix)?.parse::<u64>().ok())
+        {
             files.push((first, entry.path()));
         }
     }
     files.sort();
-    let Some((last, path)) = files.last() else { return Ok(TaskOutput { offset, ..TaskOutput::default() }) };
+    let Some((last, path)) = files.last() else {
+        return Ok(TaskOutput {
+            offset,
+            ..TaskOutput::default()
+        });
+    };
     let printed = last + fs::metadata(path)?.len();
     // The bytes before the first file are gone.
     let offset = offset.max(files[0].0).min(printed);
@@ -166,7 +208,12 @@ fn read(folder: &Path, prefix: &str, offset: u64) -> io::Result<TaskOutput> {
         file.seek(SeekFrom::Start(offset - first))?;
         file.take(PART_BYTES).read_to_end(&mut data)?;
     }
-    Ok(TaskOutput { offset, data, printed, ..TaskOutput::default() })
+    Ok(TaskOutput {
+        offset,
+        data,
+        printed,
+        ..TaskOutput::default()
+    })
 }
 
 #[cfg(test)]
@@ -177,8 +224,16 @@ mod tests {
     async fn the_end_of_a_long_output_is_kept_and_read_from_any_byte() {
         let repo = tempfile::tempdir().unwrap();
         let (task, fence) = (TaskId([7; 32]), Fence { epoch: 1, index: 5 });
-        let part = async |fence, offset| printed(repo.path().to_owned(), task, fence, offset, Duration::ZERO).await;
-        assert_eq!(part(fence, 3).await, TaskOutput { offset: 3, ..TaskOutput::default() });
+        let part = async |fence, offset| {
+            printed(repo.path().to_owned(), task, fence, offset, Duration::ZERO).await
+        };
+        assert_eq!(
+            part(fence, 3).await,
+            TaskOutput {
+                offset: 3,
+                ..TaskOutput::default()
+            }
+        );
         let mut writer = Writer::new(prepare(repo.path(), &task, &fence).unwrap());
         let line = |n: u64| format!("{n:099}\n").into_bytes();
         let lines = 30_000;
@@ -187,49 +242,80 @@ mod tests {
         }
         // Another attempt, whose fence begins with the same digits.
         let other = Fence { index: 50, ..fence };
-        Writer::new(prepare(repo.path(), &task, &other).unwrap()).write(b"other").unwrap();
+        Writer::new(prepare(repo.path(), &task, &other).unwrap())
+            .write(b"other")
+            .unwrap();
         assert_eq!(part(other, 2).await.data, b"her");
         // A worker that has restarted may run an attempt again.
         let mut long = Writer::new(prepare(repo.path(), &task, &other).unwrap());
         (0..lines).for_each(|n| long.write(&line(n)).unwrap());
-        Writer::new(prepare(repo.path(), &task, &other).unwrap()).write(b"again").unwrap();
+        Writer::new(prepare(repo.path(), &task, &other).unwrap())
+            .write(b"again")
+            .unwrap();
         assert_eq!(part(other, 0).await.printed, 5);
 
         let (mut all, mut at) = (Vec::new(), 0);
         loop {
-            let TaskOutput { offset, data, printed, .. } = part(fence, at).await;
-            assert!(printed == lines * 100 && (at == 0 || offset == at), "{offset} {at}");
+            let TaskOutput {
+                offset,
+                data,
+                printed,
+                ..
+            } = part(fence, at).await;
+            assert!(
+                printed == lines * 100 && (at == 0 || offset == at),
+                "{offset} {at}"
+            );
             if data.is_empty() {
                 break;
             }
             at = offset + data.len() as u64;
             all.extend(data);
         }
-        assert!(all.len() as u64 > FILE_BYTES && all.len() as u64 <= 2 * FILE_BYTES + 200, "{}", all.len());
+        assert!(
+            all.len() as u64 > FILE_BYTES && all.len() as u64 <= 2 * FILE_BYTES + 200,
+            "{}",
+            all.len()
+        );
         let first = lines - all.len() as u64 / 100;
         let expected: Vec<u8> = (first..lines).flat_map(line).collect();
         assert!(all == expected);
 
         for index in 0..(MAX_FILES + SPARE_FILES) as u64 {
             let fence = Fence { epoch: 2, index };
-            Writer::new(prepare(repo.path(), &task, &fence).unwrap()).write(b"x").unwrap();
+            Writer::new(prepare(repo.path(), &task, &fence).unwrap())
+                .write(b"x")
+                .unwrap();
         }
         let files = fs::read_dir(repo.path().join(FOLDER)).unwrap().count();
         assert!(files <= MAX_FILES + SPARE_FILES + 1, "{files}");
-        assert_eq!(part(Fence { epoch: 2, index: 1_099 }, 0).await.data, b"x");
+        assert_eq!(
+            part(
+                Fence {
+                    epoch: 2,
+                    index: 1_099
+                },
+                0
+            )
+            .await
+            .data,
+            b"x"
+        );
     }
 
     #[test]
     fn attempts_go_on_when_another_has_removed_the_same_old_files() {
         let repo = tempfile::tempdir().unwrap();
-        let start = || prepare(repo.path(), &TaskId([7; 32]), &Fence { epoch: 1, index: 5 }).unwrap();
+        let start =
+            || prepare(repo.path(), &TaskId([7; 32]), &Fence { epoch: 1, index: 5 }).unwrap();
         let mut writer = Writer::new(start());
         let part = vec![0; FILE_BYTES as usize];
         (0..2).for_each(|_| writer.write(&part).unwrap());
         fs::remove_file(writer.path(0)).unwrap();
         writer.write(&part).unwrap();
 
-        (0..2 * MAX_FILES).for_each(|n| fs::write(repo.path().join(FOLDER).join(n.to_string()), "").unwrap());
+        (0..2 * MAX_FILES)
+            .for_each(|n| fs::write(repo.path().join(FOLDER).join(n.to_string()), "").unwrap());
         std::thread::scope(|threads| (0..4).for_each(|_| drop(threads.spawn(start))));
     }
 }

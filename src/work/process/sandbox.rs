@@ -51,21 +51,38 @@ impl Sandbox {
     /// Fails if the kernel cannot enforce it. It blocks.
     pub fn new(read: Vec<PathBuf>, write: Vec<PathBuf>) -> Result<Self, String> {
         let landlock = platform::check_sandbox(&read)?;
-        Ok(Sandbox { read, write, landlock })
+        Ok(Sandbox {
+            read,
+            write,
+            landlock,
+        })
     }
 
     pub fn readable(&self) -> impl Iterator<Item = PathBuf> {
-        let programs = PREFIXES.into_iter().flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
-        programs.chain(SYSTEM.iter().map(PathBuf::from)).chain(self.read.clone())
+        let programs = PREFIXES
+            .into_iter()
+            .flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
+        programs
+            .chain(SYSTEM.iter().map(PathBuf::from))
+            .chain(self.read.clone())
     }
 
     /// Fails if it would show one of the paths `private`. It blocks.
     pub fn check(&self, private: &[PathBuf]) -> Result<(), String> {
-        let private: Vec<PathBuf> = private.iter().filter_map(|path| path.canonicalize().ok()).collect();
-        for open in self.readable().chain(self.write.clone()).filter_map(|path| path.canonicalize().ok()) {
+        let private: Vec<PathBuf> = private
+            .iter()
+            .filter_map(|path| path.canonicalize().ok())
+            .collect();
+        for open in self
+            .readable()
+            .chain(self.write.clone())
+            .filter_map(|path| path.canonicalize().ok())
+        {
             if let Some(inside) = private.iter().find(|path| path.starts_with(&open)) {
                 let (open, inside) = (open.display(), inside.display());
-                return Err(format!("the sandbox would show {open}, and with it the daemon's {inside}"));
+                return Err(format!(
+                    "the sandbox would show {open}, and with it the daemon's {inside}"
+                ));
             }
         }
         Ok(())
@@ -78,7 +95,11 @@ impl Sandbox {
 
     /// Confines this process and those that it starts, for good.
     pub fn enter(&self) -> Result<(), Box<dyn Error>> {
-        let writable = DEVICES.iter().chain(&["."]).map(PathBuf::from).chain(self.write.clone());
+        let writable = DEVICES
+            .iter()
+            .chain(&["."])
+            .map(PathBuf::from)
+            .chain(self.write.clone());
         platform::enter_sandbox(self.landlock, self.readable(), writable)
     }
 }

@@ -134,21 +134,36 @@ struct Events {
 /// Runs the supervisor if this process was started as one; returns the process's exit code.
 pub fn run_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    let role = arguments.next().filter(|role| role == ARGUMENT || role == launcher::ARGUMENT)?;
-    let job = arguments.next().and_then(|text| serde_json::from_slice::<Job>(text.as_encoded_bytes()).ok());
+    let role = arguments
+        .next()
+        .filter(|role| role == ARGUMENT || role == launcher::ARGUMENT)?;
+    let job = arguments
+        .next()
+        .and_then(|text| serde_json::from_slice::<Job>(text.as_encoded_bytes()).ok());
     if let Some(job) = job.as_ref().filter(|_| role == launcher::ARGUMENT) {
         return Some(launcher::main(job));
     }
     if std::env::args_os().next()? != NAME {
-        let _ = writeln!(std::io::stderr(), "error: '{ARGUMENT}' is not a command; the daemon runs tasks by it");
+        let _ = writeln!(
+            std::io::stderr(),
+            "error: '{ARGUMENT}' is not a command; the daemon runs tasks by it"
+        );
         return Some(ExitCode::from(2));
     }
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let served =
-        runtime.and_then(|runtime| runtime.block_on(serve()).inspect_err(|_| drop(runtime.block_on(kill_all()))));
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let served = runtime.and_then(|runtime| {
+        runtime
+            .block_on(serve())
+            .inspect_err(|_| drop(runtime.block_on(kill_all())))
+    });
     if let Err(error) = served {
-        let _ = writeln!(std::io::stderr(), "error: the task's program could not be supervised: {error}");
+        let _ = writeln!(
+            std::io::stderr(),
+            "error: the task's program could not be supervised: {error}"
+        );
         return Some(ExitCode::FAILURE);
     }
     Some(ExitCode::SUCCESS)
@@ -160,9 +175,17 @@ async fn serve() -> std::io::Result<()> {
     // Programs can run without it.
     let _ = std::fs::write("/proc/self/comm", NAME);
     // A crash must not fill the disk.
-    setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    setrlimit(
+        Resource::Core,
+        Rlimit {
+            current: Some(0),
+            maximum: Some(0),
+        },
+    )?;
     let mut events = Events {
-        lifeline: BufReader::new(pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?),
+        lifeline: BufReader::new(pipe::Receiver::from_owned_fd(
+            std::io::stdin().as_fd().try_clone_to_owned()?,
+        )?),
         terminate: signal(SignalKind::terminate())?,
         interrupt: signal(SignalKind::interrupt())?,
         child_ended: signal(SignalKind::child())?,
@@ -189,12 +212,20 @@ async fn next_order(events: &mut Events) -> std::io::Result<Option<Order>> {
         _ = events.terminate.recv() => return Ok(None),
         _ = events.interrupt.recv() => return Ok(None),
     };
-    Ok(line.strip_suffix(b"\n").map(serde_json::from_slice).transpose()?)
+    Ok(line
+        .strip_suffix(b"\n")
+        .map(serde_json::from_slice)
+        .transpose()?)
 }
 
 /// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left, nor its broker.
 async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option<Verdict>> {
-    let Events { lifeline, terminate, interrupt, child_ended } = events;
+    let Events {
+        lifeline,
+        terminate,
+        interrupt,
+        child_ended,
+    } = events;
     let job = &order.job;
 
     // The input does not count.
@@ -213,7 +244,12 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
         Ok(started) => started,
         Err(error) => {
             let end = launcher::not_started(job, &error);
-            return Ok(Some(Verdict { end, tail: String::new(), file: None, survivor: None }));
+            return Ok(Some(Verdict {
+                end,
+                tail: String::new(),
+                file: None,
+                survivor: None,
+            }));
         }
     };
     let reader = save_output(printed, Writer::new(job.printed.clone()));
@@ -242,12 +278,17 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
         None => reader.join().unwrap_or_default(),
         // It keeps the pipe open.
         Some(pid) => {
-            let _ = writeln!(std::io::stderr(), "warning: process {pid} of a task is another user's and keeps running");
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: process {pid} of a task is another user's and keeps running"
+            );
             String::new()
         }
     };
     let Report { end, file } = match (end, child.stdout.take()) {
-        (Some(End::Exited(0)), Some(report)) => serde_json::from_str(&std::io::read_to_string(report)?)?,
+        (Some(End::Exited(0)), Some(report)) => {
+            serde_json::from_str(&std::io::read_to_string(report)?)?
+        }
         (Some(end), _) => end.into(),
         (None, _) => return Ok(None),
     };
@@ -256,27 +297,47 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
         End::Exited(NOT_FOUND) if has_crlf => End::NotStarted(launcher::CRLF.into()),
         end => end,
     };
-    Ok(Some(Verdict { end, tail, file, survivor }))
+    Ok(Some(Verdict {
+        end,
+        tail,
+        file,
+        survivor,
+    }))
 }
 
 /// Starts the program, or its launcher.
 fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Broker>)> {
-    let Order { job, task_env, handler_env, .. } = order;
+    let Order {
+        job,
+        task_env,
+        handler_env,
+        ..
+    } = order;
     let mut command;
     if job.has_launcher() {
         command = Command::new("/proc/self/exe");
-        command.arg0("task-launcher").args([launcher::ARGUMENT, &serde_json::to_string(job)?]);
-        command.envs(task_env).env(launcher::ENVIRONMENT, serde_json::to_string(handler_env)?);
+        command
+            .arg0("task-launcher")
+            .args([launcher::ARGUMENT, &serde_json::to_string(job)?]);
+        command
+            .envs(task_env)
+            .env(launcher::ENVIRONMENT, serde_json::to_string(handler_env)?);
         command.stdin(Stdio::null()).stdout(Stdio::piped());
     } else {
         command = launcher::command(job, None);
-        command.envs(task_env).envs(handler_env).stdout(output.try_clone()?);
+        command
+            .envs(task_env)
+            .envs(handler_env)
+            .stdout(output.try_clone()?);
     }
     // The child inherits the score, so that the kernel kills it before the daemon or the supervisor.
-    let own = std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
+    let own =
+        std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
     command.stderr(output);
     let started = match &job.sandbox {
-        Some(sandbox) => sandbox.spawn(command).map(|(child, broker)| (child, Some(broker))),
+        Some(sandbox) => sandbox
+            .spawn(command)
+            .map(|(child, broker)| (child, Some(broker))),
         None => command.process_group(0).spawn().map(|child| (child, None)),
     };
     let _ = own.and_then(|own| std::fs::write(OOM_SCORE, own));

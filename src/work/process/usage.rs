@@ -19,24 +19,34 @@ type FileId = (u64, u64);
 
 /// The threads of these processes; each has one at least.
 pub fn threads(processes: &[Pid]) -> u64 {
-    processes.iter().filter_map(|pid| number(&read(*pid, "status"), "Threads:")).sum()
+    processes
+        .iter()
+        .filter_map(|pid| number(&read(*pid, "status"), "Threads:"))
+        .sum()
 }
 
 /// The bytes of memory of a supervisor's descendants, without mapped files on disks. Up to `limit` it may be overestimated.
 pub fn memory(supervisor: Pid, processes: &[Pid], limit: u64) -> u64 {
     // The supervisor holds the files of the sandbox's /dev/shm.
     let holders = [processes, &[supervisor]].concat();
-    let files = open_unlinked(&holders, |path| IN_MEMORY.iter().any(|start| path.starts_with(start)));
+    let files = open_unlinked(&holders, |path| {
+        IN_MEMORY.iter().any(|start| path.starts_with(start))
+    });
     let in_files: u64 = files.values().sum();
 
-    let resident = |pid: &Pid| bytes(&read(*pid, "status"), &["RssAnon:", "RssShmem:"]).unwrap_or(0);
+    let resident =
+        |pid: &Pid| bytes(&read(*pid, "status"), &["RssAnon:", "RssShmem:"]).unwrap_or(0);
     let estimate = in_files + processes.iter().map(resident).sum::<u64>();
     if estimate <= limit {
         return estimate;
     }
 
     // A forked process shares its parent's pages. The kernel has to walk all pages to give each process its share.
-    in_files + processes.iter().map(|pid| share(*pid, &files).unwrap_or_else(|| resident(pid))).sum::<u64>()
+    in_files
+        + processes
+            .iter()
+            .map(|pid| share(*pid, &files).unwrap_or_else(|| resident(pid)))
+            .sum::<u64>()
 }
 
 /// A process's share of the memory that it has mapped, apart from the files `counted`.
@@ -69,26 +79,43 @@ pub fn unlinked_space(processes: &[Pid], folder: &Path) -> u64 {
     let mut by_inode = HashMap::new();
     for pid in processes {
         let maps = read(*pid, "maps");
-        for mapping in maps.lines().filter_map(Mapping::parse).filter(|mapping| was_inside(mapping.path)) {
+        for mapping in maps
+            .lines()
+            .filter_map(Mapping::parse)
+            .filter(|mapping| was_inside(mapping.path))
+        {
             let size = by_inode.entry(mapping.file.1).or_insert(0);
             *size = mapping.end_in_file.max(*size);
         }
     }
 
     // Btrfs and overlayfs report other devices here.
-    by_inode.extend(open_unlinked(processes, was_inside).into_iter().map(|((_, inode), size)| (inode, size)));
+    by_inode.extend(
+        open_unlinked(processes, was_inside)
+            .into_iter()
+            .map(|((_, inode), size)| (inode, size)),
+    );
     by_inode.into_values().fold(0, u64::saturating_add)
 }
 
 /// The bytes of each open file without a name whose former path is `wanted`.
 fn open_unlinked(processes: &[Pid], wanted: impl Fn(&str) -> bool) -> HashMap<FileId, u64> {
     let measure = |descriptor: fs::DirEntry| {
-        fs::read_link(descriptor.path()).ok().filter(|path| wanted(&path.to_string_lossy()))?;
-        let file = fs::metadata(descriptor.path()).ok().filter(|file| file.is_file() && file.nlink() == 0)?;
+        fs::read_link(descriptor.path())
+            .ok()
+            .filter(|path| wanted(&path.to_string_lossy()))?;
+        let file = fs::metadata(descriptor.path())
+            .ok()
+            .filter(|file| file.is_file() && file.nlink() == 0)?;
         Some(((file.dev(), file.ino()), file.blocks() * 512))
     };
-    let tables = processes.iter().filter_map(|pid| fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).ok());
-    tables.flat_map(|table| table.map_while(Result::ok)).filter_map(measure).collect()
+    let tables = processes
+        .iter()
+        .filter_map(|pid| fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).ok());
+    tables
+        .flat_map(|table| table.map_while(Result::ok))
+        .filter_map(measure)
+        .collect()
 }
 
 /// A line of `/proc/PID/maps`.
@@ -110,21 +137,36 @@ impl<'a> Mapping<'a> {
         let (major, minor) = fields.next()?.split_once(':')?;
         let device = rustix::fs::makedev(hex(major)? as u32, hex(minor)? as u32);
         let file = (device as _, fields.next()?.parse().ok()?);
-        Some(Mapping { is_shared, end_in_file, file, path: fields.next().unwrap_or_default().trim_start() })
+        Some(Mapping {
+            is_shared,
+            end_in_file,
+            file,
+            path: fields.next().unwrap_or_default().trim_start(),
+        })
     }
 }
 
 /// Empty if the process has ended.
 fn read(pid: Pid, file: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default())
-        .into_owned()
+    String::from_utf8_lossy(
+        &fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default(),
+    )
+    .into_owned()
 }
 
 fn number(text: &str, name: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+    text.lines()
+        .find_map(|line| line.strip_prefix(name))?
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()
 }
 
 /// The bytes in the lines `NAME: N kB` of these names.
 fn bytes(text: &str, names: &[&str]) -> Option<u64> {
-    names.iter().map(|name| Some(number(text, name)? * 1024)).sum()
+    names
+        .iter()
+        .map(|name| Some(number(text, name)? * 1024))
+        .sum()
 }

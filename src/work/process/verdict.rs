@@ -24,8 +24,12 @@ const CRASHES: [(i32, &str); 8] = [
     (libc::SIGSYS, "SIGSYS"),
     (libc::SIGTRAP, "SIGTRAP"),
 ];
-const KILLS: [(i32, &str); 4] =
-    [(libc::SIGKILL, "SIGKILL"), (libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
+const KILLS: [(i32, &str); 4] = [
+    (libc::SIGKILL, "SIGKILL"),
+    (libc::SIGTERM, "SIGTERM"),
+    (libc::SIGINT, "SIGINT"),
+    (libc::SIGHUP, "SIGHUP"),
+];
 /// Most bytes of a program's text before advice, which the limit of a task's error would cut off otherwise.
 const MAX_ADVISED_BYTES: usize = 500;
 
@@ -37,29 +41,55 @@ impl ProcessHandler {
         folder: &Folder,
         context: &TaskContext,
     ) -> Result<TaskResult, WorkError> {
-        let Verdict { end, tail, file, survivor } = verdict;
+        let Verdict {
+            end,
+            tail,
+            file,
+            survivor,
+        } = verdict;
         let is_sent = context.kind == SENT_KIND;
         let advised = |text: String, printed: &str| match denial::advice(printed, is_sent) {
             Some(advice) if self.table.sandbox => {
-                format!("{} ({advice})", &text[..text.floor_char_boundary(MAX_ADVISED_BYTES)])
+                format!(
+                    "{} ({advice})",
+                    &text[..text.floor_char_boundary(MAX_ADVISED_BYTES)]
+                )
             }
             _ => text,
         };
 
         // Progress bars end their lines with a carriage return.
-        let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
+        let last = printable(
+            tail.trim_end()
+                .rsplit(['\n', '\r'])
+                .next()
+                .unwrap_or_default()
+                .trim(),
+        );
         let said = match survivor {
             Some(pid) => format!("; its process {pid} is another user's and keeps running"),
             None if last.is_empty() => String::new(),
             None => advised(format!(": {last}"), &tail),
         };
-        let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
+        let on_file = file
+            .map(|file| format!(" on {}", printable(&file)))
+            .unwrap_or_default();
         let program = format!("{name}{on_file}");
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
-        let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
+        let too_large = || {
+            failed(
+                false,
+                format!(
+                    "{program} wrote more than {} of files",
+                    size(self.limits.disk)
+                ),
+            )
+        };
 
         match end {
-            End::Exited(0) if survivor.is_some() => failed(false, format!("{program} has ended{said}")),
+            End::Exited(0) if survivor.is_some() => {
+                failed(false, format!("{program} has ended{said}"))
+            }
             End::Exited(0) => match folder.inspect_output().await? {
                 Output::Empty => Ok(TaskResult::default()),
                 // Holes take no disk space, but adding them takes time.
@@ -67,19 +97,35 @@ impl ProcessHandler {
                 Output::Files(_) => add_output(folder, context).await,
                 Output::Special(path) => {
                     let path = printable(&path.to_string_lossy());
-                    failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
-                }
-                Output::Dangling(path) => {
-                    let (path, how) = (printable(&path.to_string_lossy()), "copy or move the file instead");
                     failed(
                         false,
-                        format!("{program} left {path}, a link to a file that is deleted with the attempt; {how}"),
+                        format!(
+                            "{program} left {path}, which is neither a file, a folder nor a link"
+                        ),
                     )
                 }
-                Output::Unreadable(why) => failed(false, format!("{program} left output that cannot be read: {why}")),
-                Output::Replaced => {
-                    failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))
+                Output::Dangling(path) => {
+                    let (path, how) = (
+                        printable(&path.to_string_lossy()),
+                        "copy or move the file instead",
+                    );
+                    failed(
+                        false,
+                        format!(
+                            "{program} left {path}, a link to a file that is deleted with the attempt; {how}"
+                        ),
+                    )
                 }
+                Output::Unreadable(why) => failed(
+                    false,
+                    format!("{program} left output that cannot be read: {why}"),
+                ),
+                Output::Replaced => failed(
+                    false,
+                    format!(
+                        "{program} removed or replaced the folder 'output'; it has to write into it"
+                    ),
+                ),
             },
             End::Exited(code) => {
                 // Shells report the signal of their last command so.
@@ -92,12 +138,22 @@ impl ProcessHandler {
                 }
             }
             End::Signal(signal) => {
-                let message = format!("{program} was ended by signal {signal}{}{said}", signal_name(signal));
+                let message = format!(
+                    "{program} was ended by signal {signal}{}{said}",
+                    signal_name(signal)
+                );
                 let crashed = CRASHES.iter().any(|(crash, _)| *crash == signal);
-                Err(if crashed { WorkError::Crashed { message } } else { WorkError::Unsuited { message } })
+                Err(if crashed {
+                    WorkError::Crashed { message }
+                } else {
+                    WorkError::Unsuited { message }
+                })
             }
             End::Memory => Err(WorkError::Unsuited {
-                message: format!("{program} used more than {} of memory", size(self.limits.memory)),
+                message: format!(
+                    "{program} used more than {} of memory",
+                    size(self.limits.memory)
+                ),
             }),
             End::CgroupMemory { used, limit } => Err(WorkError::Unsuited {
                 message: format!(
@@ -108,16 +164,31 @@ impl ProcessHandler {
                 ),
             }),
             End::NoFile(why) => failed(false, format!("{program} has no input or output: {why}")),
-            End::Processes => {
-                failed(false, format!("{program} started more than {} processes and threads", self.limits.processes))
-            }
+            End::Processes => failed(
+                false,
+                format!(
+                    "{program} started more than {} processes and threads",
+                    self.limits.processes
+                ),
+            ),
             End::Disk => too_large(),
-            End::Time => {
-                failed(false, format!("{program} ran for more than {} s{said}", self.limits.time.as_secs_f32()))
-            }
+            End::Time => failed(
+                false,
+                format!(
+                    "{program} ran for more than {} s{said}",
+                    self.limits.time.as_secs_f32()
+                ),
+            ),
             End::NotStarted(why) => {
-                let message = format!("{program} cannot be started: {}", advised(printable(&why), &why));
-                if is_sent { Err(WorkError::Crashed { message }) } else { failed(true, message) }
+                let message = format!(
+                    "{program} cannot be started: {}",
+                    advised(printable(&why), &why)
+                );
+                if is_sent {
+                    Err(WorkError::Crashed { message })
+                } else {
+                    failed(true, message)
+                }
             }
         }
     }
@@ -125,11 +196,17 @@ impl ProcessHandler {
 
 /// The name of a common signal, in parentheses after a space.
 fn signal_name(signal: i32) -> String {
-    let known = CRASHES.iter().chain(&KILLS).find(|(number, _)| *number == signal);
-    known.map(|(_, name)| format!(" ({name})")).unwrap_or_default()
+    let known = CRASHES
+        .iter()
+        .chain(&KILLS)
+        .find(|(number, _)| *number == signal);
+    known
+        .map(|(_, name)| format!(" ({name})"))
+        .unwrap_or_default()
 }
 
 /// Text of a program for an error, which terminals on other machines show.
 fn printable(text: &str) -> String {
-    text.replace('\t', " ").replace(char::is_control, "\u{fffd}")
+    text.replace('\t', " ")
+        .replace(char::is_control, "\u{fffd}")
 }

@@ -28,20 +28,40 @@ impl Stamp {
 
 /// The handler's program, if that is a file which this process may execute.
 pub fn executable(table: &HandlerTable) -> Option<PathBuf> {
-    let search = table.env.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH")).unwrap_or_default();
+    let search = table
+        .env
+        .get("PATH")
+        .map(Into::into)
+        .or_else(|| std::env::var_os("PATH"))
+        .unwrap_or_default();
     let program = table.command.first()?;
-    std::env::split_paths(&search).map(|folder| folder.join(program)).find(|file| {
-        file.is_absolute() && file.is_file() && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok()
-    })
+    std::env::split_paths(&search)
+        .map(|folder| folder.join(program))
+        .find(|file| {
+            file.is_absolute()
+                && file.is_file()
+                && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok()
+        })
 }
 
 /// The program, the files that its arguments name, and its `files`.
 pub fn parts(table: &HandlerTable) -> Vec<PathBuf> {
     let is_part = |path: &PathBuf| {
-        path.is_absolute() && path.is_file() && !table.write.iter().any(|written| path.starts_with(written))
+        path.is_absolute()
+            && path.is_file()
+            && !table.write.iter().any(|written| path.starts_with(written))
     };
-    let named = table.command.iter().skip(1).map(PathBuf::from).filter(is_part);
-    executable(table).into_iter().chain(named).chain(table.files.clone()).collect()
+    let named = table
+        .command
+        .iter()
+        .skip(1)
+        .map(PathBuf::from)
+        .filter(is_part);
+    executable(table)
+        .into_iter()
+        .chain(named)
+        .chain(table.files.clone())
+        .collect()
 }
 
 type Hashes = BTreeMap<PathBuf, (Stamp, [u8; 32])>;
@@ -57,15 +77,26 @@ pub struct Version {
 impl Version {
     /// The result of the last [`Version::refresh`].
     pub fn last(&self) -> Option<String> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Hashes the files that have changed. After an error there is no version. It blocks.
     pub fn refresh(&self, table: &HandlerTable) -> io::Result<()> {
         let mut hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
         let contents = hash_all(parts(table), &mut hashes);
-        let version = |contents| digest(&cbor::to_vec(&(&table.command, &table.env, table.sandbox, contents)));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = contents.as_ref().ok().map(version);
+        let version = |contents| {
+            digest(&cbor::to_vec(&(
+                &table.command,
+                &table.env,
+                table.sandbox,
+                contents,
+            )))
+        };
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) =
+            contents.as_ref().ok().map(version);
         contents.map(drop)
     }
 }
@@ -77,7 +108,9 @@ fn hash_all(mut open: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]>
         let named = |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
         count += 1;
         if count > MAX_FILES {
-            return Err(io::Error::other(format!("it has more than {MAX_FILES} files")));
+            return Err(io::Error::other(format!(
+                "it has more than {MAX_FILES} files"
+            )));
         }
         let found = fs::metadata(&path).map_err(named)?;
         if found.is_file() {
@@ -102,7 +135,10 @@ fn hash_all(mut open: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]>
 }
 
 fn hash_file(path: &Path) -> io::Result<[u8; 32]> {
-    let (mut file, mut hash) = (BufReader::with_capacity(64 * 1024, File::open(path)?), Sha256::new());
+    let (mut file, mut hash) = (
+        BufReader::with_capacity(64 * 1024, File::open(path)?),
+        Sha256::new(),
+    );
     while !file.fill_buf()?.is_empty() {
         hash.update(file.buffer());
         file.consume(file.buffer().len());

@@ -55,7 +55,10 @@ impl TaskRunner {
 
     async fn current_version(&self, kind: &str) -> Option<String> {
         if let Some(program) = self.registry.program(kind) {
-            spawn_blocking(move || program.refresh_version()).await.ok()?.ok()?;
+            spawn_blocking(move || program.refresh_version())
+                .await
+                .ok()?
+                .ok()?;
         }
         self.version(kind)
     }
@@ -64,47 +67,87 @@ impl TaskRunner {
     pub(crate) async fn describe(&self, kind: &str) -> Result<HandlerInfo, WorkError> {
         self.reload().await;
         if kind == SENT_KIND && self.registry.program(kind).is_none() {
-            return Err(WorkError::NotAllowed { author: self.peer() });
+            return Err(WorkError::NotAllowed {
+                author: self.peer(),
+            });
         }
         self.registry.get(kind)?;
-        let (version, program) = (self.current_version(kind).await, self.registry.program(kind));
+        let (version, program) = (
+            self.current_version(kind).await,
+            self.registry.program(kind),
+        );
         if let Some(sent) = program.clone().filter(|_| kind == SENT_KIND) {
-            spawn_blocking(move || sent.refresh_python()).await.map_err(|_| WorkError::Stopped)?;
+            spawn_blocking(move || sent.refresh_python())
+                .await
+                .map_err(|_| WorkError::Stopped)?;
         }
         let table = program.as_ref().map(|program| program.table());
         Ok(HandlerInfo {
             version,
             deterministic: table.is_some_and(|table| table.deterministic),
             each: table.is_some(),
-            slots: table.and_then(|table| table.slots).unwrap_or(u32::MAX).min(self.capacity),
+            slots: table
+                .and_then(|table| table.slots)
+                .unwrap_or(u32::MAX)
+                .min(self.capacity),
             caches: true,
             bundles: kind == SENT_KIND,
-            pythons: program.iter().filter_map(|program| program.python()).collect(),
+            pythons: program
+                .iter()
+                .filter_map(|program| program.python())
+                .collect(),
         })
     }
 
     /// The entries beside this member's kinds that describe its handlers.
     pub(super) fn handler_features(&self) -> Vec<String> {
-        let versions = self.registry.kinds().into_iter().filter_map(|kind| self.version(&kind));
-        let of_programs = self.registry.programs().into_iter().flat_map(|programs| programs.features(self.peer()));
-        versions.map(|version| format!("{FEATURE}{}", handlers::version_feature(&version))).chain(of_programs).collect()
+        let versions = self
+            .registry
+            .kinds()
+            .into_iter()
+            .filter_map(|kind| self.version(&kind));
+        let of_programs = self
+            .registry
+            .programs()
+            .into_iter()
+            .flat_map(|programs| programs.features(self.peer()));
+        versions
+            .map(|version| format!("{FEATURE}{}", handlers::version_feature(&version)))
+            .chain(of_programs)
+            .collect()
     }
 
     /// Fails unless this worker may and can do what a task asks. The leader's choice is not trusted.
-    pub(super) async fn admit(&self, kind: &str, author: PeerId, asked: &Invocation) -> Result<(), WorkError> {
-        if kind == SENT_KIND && !self.registry.is_for_owner && !handlers::allows(&self.handler_features(), author) {
+    pub(super) async fn admit(
+        &self,
+        kind: &str,
+        author: PeerId,
+        asked: &Invocation,
+    ) -> Result<(), WorkError> {
+        if kind == SENT_KIND
+            && !self.registry.is_for_owner
+            && !handlers::allows(&self.handler_features(), author)
+        {
             return Err(WorkError::NotAllowed { author });
         }
         if asked.each.is_some() && self.registry.program(kind).is_none() {
             self.registry.get(kind)?;
-            return Err(WorkError::failed(format!("'{kind}' is no program, so it cannot run once for each file")));
+            return Err(WorkError::failed(format!(
+                "'{kind}' is no program, so it cannot run once for each file"
+            )));
         }
         self.check_version(kind, asked).await
     }
 
-    pub(super) async fn check_version(&self, kind: &str, asked: &Invocation) -> Result<(), WorkError> {
+    pub(super) async fn check_version(
+        &self,
+        kind: &str,
+        asked: &Invocation,
+    ) -> Result<(), WorkError> {
         if asked.version.is_some() && self.current_version(kind).await != asked.version {
-            return Err(WorkError::Unsuited { message: OTHER_VERSION.into() });
+            return Err(WorkError::Unsuited {
+                message: OTHER_VERSION.into(),
+            });
         }
         Ok(())
     }
@@ -112,7 +155,9 @@ impl TaskRunner {
     /// What an operator should know about the handlers of the settings.
     pub(crate) async fn handler_notes(&self) -> Vec<HandlerNote> {
         self.reload().await;
-        let Some(programs) = self.registry.programs().map(Arc::clone) else { return Vec::new() };
+        let Some(programs) = self.registry.programs().map(Arc::clone) else {
+            return Vec::new();
+        };
         let (parallel, repo) = (self.capacity, self.content.repo().dir().to_owned());
         let examine = move || programs.notes(parallel, crate::cluster::tasks::memory_total(&repo));
         spawn_blocking(examine).await.unwrap_or_default()

@@ -20,15 +20,24 @@ impl TaskRunner {
     ) -> Result<(), CopyFailure> {
         let pins = self.content.repo().pins();
         let mut damage = self.content.repo().blocks().watch_damage();
-        let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
+        let _until_stored = self
+            .copier
+            .fetch(root, quota, &PinProgress::default())
+            .await?;
 
-        pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
+        pins.hold_for(&owner, &root)
+            .await
+            .map_err(ContentError::from)?;
         pins.unlist_copy(root).map_err(ContentError::from)?;
         self.content.announce_later(&root).await;
 
         // The audit after a loss leaves out the copies that are being made.
         while damage.borrow_and_update().has_changed() {
-            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
+            let _hold = Box::pin(
+                self.copier
+                    .fetch(root, ready(u64::MAX), &PinProgress::default()),
+            )
+            .await?;
         }
         Ok(())
     }

@@ -12,17 +12,28 @@ fn status(daemon: &Daemon, token: &str) -> u16 {
 }
 
 fn await_status(daemon: &Daemon, token: &str, wanted: u16) {
-    eventually(&format!("the token gets {wanted}"), || (status(daemon, token) == wanted).then_some(()));
+    eventually(&format!("the token gets {wanted}"), || {
+        (status(daemon, token) == wanted).then_some(())
+    });
 }
 
 pub(super) fn join(master: &Daemon, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let token = local(&master.repo, &format!("cluster token create --role {role} --format json")).unwrap();
+    let token = local(
+        &master.repo,
+        &format!("cluster token create --role {role} --format json"),
+    )
+    .unwrap();
     let token: serde_json::Value = serde_json::from_str(&token).unwrap();
     let address = master.address();
     let join = Some((&*address, token["token"].as_str().unwrap(), role));
     Daemon::start(
         &master.repo.with_file_name(role),
-        &Start { join, namespace: "access", env: env.into(), ..Start::default() },
+        &Start {
+            join,
+            namespace: "access",
+            env: env.into(),
+            ..Start::default()
+        },
     )
 }
 
@@ -36,7 +47,12 @@ fn write_secret(file: &Path) -> String {
 fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let master = start(folder.path(), &[REQUIRED]);
-    let create = |on: &Daemon, name: &str| local(&on.repo, &format!("auth create {name} --scope read --cluster"));
+    let create = |on: &Daemon, name: &str| {
+        local(
+            &on.repo,
+            &format!("auth create {name} --scope read --cluster"),
+        )
+    };
     assert!(create(&master, "ci").unwrap_err().contains("cluster"));
     local(&master.repo, "cluster init").unwrap();
     let [worker, leecher] = ["worker", "leecher"].map(|role| join(&master, role, &[REQUIRED]));
@@ -45,15 +61,43 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
 
     let ci = create(&master, "ci").unwrap();
     for member in [&master, &worker, &leecher] {
-        assert_eq!([status(member, &ci), call(member, &ci, "POST /api/v0/repo/gc", "").0], [200, 403]);
-        assert_eq!(local(&member.repo, "auth list").unwrap().matches("for the whole cluster").count(), 2);
-        assert!(local(&member.repo, "auth create ci --scope read").unwrap_err().contains("exists"));
+        assert_eq!(
+            [
+                status(member, &ci),
+                call(member, &ci, "POST /api/v0/repo/gc", "").0
+            ],
+            [200, 403]
+        );
+        assert_eq!(
+            local(&member.repo, "auth list")
+                .unwrap()
+                .matches("for the whole cluster")
+                .count(),
+            2
+        );
+        assert!(
+            local(&member.repo, "auth create ci --scope read")
+                .unwrap_err()
+                .contains("exists")
+        );
     }
-    assert!(create(&master, "ci").unwrap_err().contains("has a token named 'ci'"));
+    assert!(
+        create(&master, "ci")
+            .unwrap_err()
+            .contains("has a token named 'ci'")
+    );
     assert!(create(&worker, "own").unwrap_err().contains("master"));
-    assert!(local(&worker.repo, "auth revoke ci").unwrap_err().contains("master"));
+    assert!(
+        local(&worker.repo, "auth revoke ci")
+            .unwrap_err()
+            .contains("master")
+    );
 
-    let mut stream = begin(&worker, "POST /api/v0/pubsub/sub?arg=udG9waWM", &format!("Authorization: Bearer {ci}"));
+    let mut stream = begin(
+        &worker,
+        "POST /api/v0/pubsub/sub?arg=udG9waWM",
+        &format!("Authorization: Bearer {ci}"),
+    );
     expect(&mut stream, "200 OK");
     local(&master.repo, "auth revoke ci").unwrap();
     assert_eq!(status(&master, &ci), 401);
@@ -64,21 +108,44 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
     await_status(&leecher, &kept, 401);
 
     master.kill();
-    assert_eq!([status(&worker, &ci), status(&worker, &kept)], [503, 200], "without a leader the last copy counts");
+    assert_eq!(
+        [status(&worker, &ci), status(&worker, &kept)],
+        [503, 200],
+        "without a leader the last copy counts"
+    );
 }
 
 #[test]
 fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    let (first, env) = (write_secret(&file), [REQUIRED, (FIRST_FILE, file.to_str().unwrap())]);
+    let (first, env) = (
+        write_secret(&file),
+        [REQUIRED, (FIRST_FILE, file.to_str().unwrap())],
+    );
     let master = start(folder.path(), &env);
-    assert!(local(&master.repo, "auth revoke first").unwrap_err().contains("api.first_token_file"));
-    assert_eq!(call(&master, &first, "POST /api/v2/cluster/init", "{}").0, 200);
+    assert!(
+        local(&master.repo, "auth revoke first")
+            .unwrap_err()
+            .contains("api.first_token_file")
+    );
+    assert_eq!(
+        call(&master, &first, "POST /api/v2/cluster/init", "{}").0,
+        200
+    );
     assert_eq!(status(&master, &first), 200);
     await_status(&join(&master, "worker", &[REQUIRED]), &first, 200);
 
-    assert_eq!(call(&master, &first, "POST /api/v2/auth/tokens/revoke", r#"{"name": "first"}"#).0, 200);
+    assert_eq!(
+        call(
+            &master,
+            &first,
+            "POST /api/v2/auth/tokens/revoke",
+            r#"{"name": "first"}"#
+        )
+        .0,
+        200
+    );
     master.kill();
     let master = start(folder.path(), &env);
     assert_ne!(status(&master, &first), 200);
@@ -93,14 +160,32 @@ fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
 fn the_file_of_the_first_token_may_be_utf16_but_no_password() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    let (secret, env) = (write_secret(&file), [REQUIRED, (FIRST_FILE, file.to_str().unwrap())]);
-    fs::write(&file, Vec::from_iter(format!("\u{feff}{secret}\r\n").encode_utf16().flat_map(u16::to_le_bytes)))
-        .unwrap();
+    let (secret, env) = (
+        write_secret(&file),
+        [REQUIRED, (FIRST_FILE, file.to_str().unwrap())],
+    );
+    fs::write(
+        &file,
+        Vec::from_iter(
+            format!("\u{feff}{secret}\r\n")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes),
+        ),
+    )
+    .unwrap();
     assert_eq!(status(&start(folder.path(), &env), &secret), 200);
 
     fs::write(&file, "ipka_hunter2").unwrap();
     let refusal = try_start(folder.path(), &env).err().unwrap();
-    assert!(refusal.contains("auth secret") && !refusal.contains("hunter2"), "{refusal}");
-    let refusal = try_start(folder.path(), &[(FIRST_FILE, &secret)]).err().unwrap();
-    assert!(refusal.contains("api.first_token_file") && !refusal.contains(&secret), "{refusal}");
+    assert!(
+        refusal.contains("auth secret") && !refusal.contains("hunter2"),
+        "{refusal}"
+    );
+    let refusal = try_start(folder.path(), &[(FIRST_FILE, &secret)])
+        .err()
+        .unwrap();
+    assert!(
+        refusal.contains("api.first_token_file") && !refusal.contains(&secret),
+        "{refusal}"
+    );
 }

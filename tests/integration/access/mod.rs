@@ -24,7 +24,14 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 fn try_start(folder: &Path, env: &[(&str, &str)]) -> Result<Daemon, String> {
-    Daemon::try_start(&folder.join("repo"), &Start { namespace: "access", env: env.to_vec(), ..Start::default() })
+    Daemon::try_start(
+        &folder.join("repo"),
+        &Start {
+            namespace: "access",
+            env: env.to_vec(),
+            ..Start::default()
+        },
+    )
 }
 
 fn start(folder: &Path, env: &[(&str, &str)]) -> Daemon {
@@ -33,9 +40,17 @@ fn start(folder: &Path, env: &[(&str, &str)]) -> Daemon {
 
 /// The standard output of a command that succeeds, else its standard error.
 fn outcome(command: &mut Command) -> Result<String, String> {
-    let Output { status, stdout, stderr } = command.output().unwrap();
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().to_owned();
-    if status.success() { Ok(text(stdout)) } else { Err(text(stderr)) }
+    if status.success() {
+        Ok(text(stdout))
+    } else {
+        Err(text(stderr))
+    }
 }
 
 /// Runs a command as the owner of the repo.
@@ -45,19 +60,36 @@ fn local(repo: &Path, line: &str) -> Result<String, String> {
 
 /// Runs a command as another machine would.
 fn remote(url: &str, token: &str, line: &str) -> Result<String, String> {
-    outcome(binary().env("IPFS_KIT_API_TOKEN", token).args(["--api-url", url]).args(line.split(' ')))
+    outcome(
+        binary()
+            .env("IPFS_KIT_API_TOKEN", token)
+            .args(["--api-url", url])
+            .args(line.split(' ')),
+    )
 }
 
 /// Creates a token that is named after its scope.
 fn token(daemon: &Daemon, scope: &str) -> String {
-    local(&daemon.repo, &format!("auth create {scope} --scope {scope}")).unwrap()
+    local(
+        &daemon.repo,
+        &format!("auth create {scope} --scope {scope}"),
+    )
+    .unwrap()
 }
 
 /// Sends a request with a token, unless that is empty; returns status, headers and body.
 fn call(daemon: &Daemon, token: &str, request: &str, body: &str) -> (u16, String, String) {
     let bearer = format!("Bearer {token}");
-    let headers = [(!token.is_empty()).then_some(("Authorization", &*bearer)), (!body.is_empty()).then_some(JSON)];
-    http(daemon, request, &headers.into_iter().flatten().collect::<Vec<_>>(), body)
+    let headers = [
+        (!token.is_empty()).then_some(("Authorization", &*bearer)),
+        (!body.is_empty()).then_some(JSON),
+    ];
+    http(
+        daemon,
+        request,
+        &headers.into_iter().flatten().collect::<Vec<_>>(),
+        body,
+    )
 }
 
 fn port(daemon: &Daemon) -> u16 {
@@ -68,7 +100,11 @@ fn port(daemon: &Daemon) -> u16 {
 fn begin(daemon: &Daemon, request: &str, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port(daemon))).unwrap();
     stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
-    write!(stream, "{request} HTTP/1.1\r\nHost: localhost\r\nTE: trailers\r\n{headers}\r\n\r\n").unwrap();
+    write!(
+        stream,
+        "{request} HTTP/1.1\r\nHost: localhost\r\nTE: trailers\r\n{headers}\r\n\r\n"
+    )
+    .unwrap();
     stream
 }
 
@@ -76,7 +112,10 @@ fn begin(daemon: &Daemon, request: &str, headers: &str) -> TcpStream {
 fn expect(stream: &mut TcpStream, wanted: &str) {
     let (mut seen, mut byte) = (String::new(), [0]);
     while !seen.ends_with(wanted) {
-        assert!(seen.len() < 4096 && stream.read_exact(&mut byte).is_ok(), "no '{wanted}' in: {seen}");
+        assert!(
+            seen.len() < 4096 && stream.read_exact(&mut byte).is_ok(),
+            "no '{wanted}' in: {seen}"
+        );
         seen.push(byte[0].into());
     }
 }

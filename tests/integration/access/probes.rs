@@ -17,7 +17,12 @@ fn a_kubelet_needs_no_token_and_learns_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);
     for probe in PROBES {
-        let (status, _, reply) = http(&daemon, probe, &[("Host", "pod:5001"), ("User-Agent", "kube-probe/1.33")], "");
+        let (status, _, reply) = http(
+            &daemon,
+            probe,
+            &[("Host", "pod:5001"), ("User-Agent", "kube-probe/1.33")],
+            "",
+        );
         assert_eq!((status, &*reply), (200, r#"{"status":"ok"}"#), "{probe}");
     }
 
@@ -27,7 +32,10 @@ fn a_kubelet_needs_no_token_and_learns_nothing() {
 
     let health = get("GET /health/ipfs");
     assert_eq!(health["status"], "healthy", "{health}");
-    assert_eq!(health["nodes"]["healthy"], health["details"].as_array().unwrap().len());
+    assert_eq!(
+        health["nodes"]["healthy"],
+        health["details"].as_array().unwrap().len()
+    );
 }
 
 #[test]
@@ -36,8 +44,8 @@ fn no_request_succeeds_after_shutdown_has_answered() {
     let mut daemon = start(folder.path(), &[]);
 
     // Sent together, so that the second begins as soon as the first is answered.
-    let requests =
-        ["shutdown", "version"].map(|name| format!("POST /api/v0/{name} HTTP/1.1\r\nHost: localhost\r\n\r\n"));
+    let requests = ["shutdown", "version"]
+        .map(|name| format!("POST /api/v0/{name} HTTP/1.1\r\nHost: localhost\r\n\r\n"));
     let mut stream = TcpStream::connect(("127.0.0.1", port(&daemon))).unwrap();
     stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     stream.write_all(requests.concat().as_bytes()).unwrap();

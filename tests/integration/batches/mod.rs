@@ -16,8 +16,12 @@ use crate::common::{Cluster, Daemon, eventually, http};
 const PROOF_TAG: &[u8] = b"ipfs-kit proof v1\0";
 
 fn post(daemon: &Daemon, order: &Value) -> (u16, Value) {
-    let (status, _, body) =
-        http(daemon, "POST /api/v2/tasks/batch", &[("Content-Type", "application/json")], order.to_string());
+    let (status, _, body) = http(
+        daemon,
+        "POST /api/v2/tasks/batch",
+        &[("Content-Type", "application/json")],
+        order.to_string(),
+    );
     (status, serde_json::from_str(&body).unwrap())
 }
 
@@ -26,7 +30,13 @@ pub fn submit(daemon: &Daemon, order: &Value) -> Vec<Value> {
     assert_eq!(status, 200, "{reply}");
 
     let tasks = reply["tasks"].as_array().unwrap().clone();
-    assert_eq!(reply["accepted"], tasks.iter().filter(|task| task["accepted_index"].is_u64()).count());
+    assert_eq!(
+        reply["accepted"],
+        tasks
+            .iter()
+            .filter(|task| task["accepted_index"].is_u64())
+            .count()
+    );
     tasks
 }
 
@@ -40,21 +50,34 @@ fn stuck() -> Value {
 }
 
 pub fn column<'a>(tasks: &'a [Value], key: &str) -> Vec<&'a str> {
-    tasks.iter().map(|task| task[key].as_str().unwrap_or_default()).collect()
+    tasks
+        .iter()
+        .map(|task| task[key].as_str().unwrap_or_default())
+        .collect()
 }
 
 fn receipt(task: &Value) -> Receipt {
-    let bytes = data_encoding::BASE64.decode(task["receipt"].as_str().unwrap().as_bytes()).unwrap();
+    let bytes = data_encoding::BASE64
+        .decode(task["receipt"].as_str().unwrap().as_bytes())
+        .unwrap();
     cbor::from_slice(&bytes, 8 << 10).unwrap()
 }
 
 /// A cluster whose leecher knows that the masters take batches.
 fn cluster(masters: usize) -> Cluster {
     let cluster = Cluster::start(masters, 0);
-    cluster.leecher.status_when("the feature level rises", |status| status["feature_level"] == FEATURE_LEVEL);
+    cluster
+        .leecher
+        .status_when("the feature level rises", |status| {
+            status["feature_level"] == FEATURE_LEVEL
+        });
     for direct in [true, false] {
         let order = json!({"tasks": noops(1), "direct": direct, "receipts": true});
-        let has_proof = || receipt(&submit(&cluster.leecher, &order)[0]).signature.starts_with(PROOF_TAG);
+        let has_proof = || {
+            receipt(&submit(&cluster.leecher, &order)[0])
+                .signature
+                .starts_with(PROOF_TAG)
+        };
         eventually("a receipt with a proof", || has_proof().then_some(()));
     }
     cluster
@@ -63,35 +86,59 @@ fn cluster(masters: usize) -> Cluster {
 fn calls(master: &Daemon, kind: &str) -> u64 {
     let (.., metrics) = http(master, "GET /metrics", &[], "");
     let name = format!("cluster_calls_total{{kind=\"{kind}\"}} ");
-    metrics.lines().find_map(|line| line.split_once(&name)).map_or(0, |(_, count)| count.parse().unwrap())
+    metrics
+        .lines()
+        .find_map(|line| line.split_once(&name))
+        .map_or(0, |(_, count)| count.parse().unwrap())
 }
 
 #[test]
 fn every_task_of_a_batch_has_a_receipt_that_verifies_alone() {
     let cluster = cluster(1);
-    let id: ClusterId = cluster.leecher.json(&["cluster", "status"])["cluster"].as_str().unwrap().parse().unwrap();
+    let id: ClusterId = cluster.leecher.json(&["cluster", "status"])["cluster"]
+        .as_str()
+        .unwrap()
+        .parse()
+        .unwrap();
     let is_valid = |receipt: &Receipt| receipt.verify(&id, time::unix_ms()).is_ok();
 
     for member in [&cluster.leecher, &cluster.masters[0]] {
         for direct in [true, false] {
-            let order = json!({"tasks": noops(67), "direct": direct, "receipts": true, "wait_ms": 20_000});
+            let order =
+                json!({"tasks": noops(67), "direct": direct, "receipts": true, "wait_ms": 20_000});
             let tasks = submit(member, &order);
             assert_eq!(column(&tasks, "state"), ["completed"; 67]);
-            assert_eq!(BTreeSet::from_iter(column(&tasks, "id")).len(), 67, "equal tasks are not one task");
+            assert_eq!(
+                BTreeSet::from_iter(column(&tasks, "id")).len(),
+                67,
+                "equal tasks are not one task"
+            );
             for task in &tasks {
                 let receipt = receipt(task);
-                assert!(is_valid(&receipt) && task["id"] == receipt.body.task().to_string(), "{task}");
+                assert!(
+                    is_valid(&receipt) && task["id"] == receipt.body.task().to_string(),
+                    "{task}"
+                );
             }
         }
     }
 
-    let tasks = submit(&cluster.masters[0], &json!({"tasks": noops(5), "direct": true, "receipts": true}));
+    let tasks = submit(
+        &cluster.masters[0],
+        &json!({"tasks": noops(5), "direct": true, "receipts": true}),
+    );
     let receipts: Vec<Receipt> = tasks.iter().map(receipt).collect();
-    let signatures: BTreeSet<_> = receipts.iter().map(|receipt| receipt.signature.last_chunk::<64>()).collect();
+    let signatures: BTreeSet<_> = receipts
+        .iter()
+        .map(|receipt| receipt.signature.last_chunk::<64>())
+        .collect();
     assert!(signatures.len() == 1 && receipts.iter().all(is_valid));
 
     let good = &receipts[0];
-    assert!(!is_valid(&Receipt { body: receipts[1].body.clone(), ..good.clone() }));
+    assert!(!is_valid(&Receipt {
+        body: receipts[1].body.clone(),
+        ..good.clone()
+    }));
     for at in 0..good.signature.len() {
         let mut forged = good.clone();
         forged.signature[at] ^= 1;
@@ -106,24 +153,45 @@ fn tasks_are_refused_one_by_one_and_a_quota_ends_inside_a_batch() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
     for direct in [true, false] {
-        let mixed = json!([{"kind": "pin"}, {"kind": "noop"}, {"kind": "No Kind"}, {"kind": "word-count"}]);
-        let tasks = submit(&cluster.leecher, &json!({"tasks": mixed, "direct": direct, "wait_ms": 20_000}));
-        assert_eq!(column(&tasks, "state"), ["refused", "completed", "refused", "failed"]);
+        let mixed =
+            json!([{"kind": "pin"}, {"kind": "noop"}, {"kind": "No Kind"}, {"kind": "word-count"}]);
+        let tasks = submit(
+            &cluster.leecher,
+            &json!({"tasks": mixed, "direct": direct, "wait_ms": 20_000}),
+        );
+        assert_eq!(
+            column(&tasks, "state"),
+            ["refused", "completed", "refused", "failed"]
+        );
         assert_eq!(column(&tasks, "error_kind"), ["denied", "", "invalid", ""]);
     }
 
-    let malformed = vec![json!({"kind": "noop"}), json!({"kind": "noop", "input": "x"})];
-    for (tasks, why) in [(noops(0), "1 to 1000"), (noops(1_001), "1 to 1000"), (malformed, "task 2 of")] {
+    let malformed = vec![
+        json!({"kind": "noop"}),
+        json!({"kind": "noop", "input": "x"}),
+    ];
+    for (tasks, why) in [
+        (noops(0), "1 to 1000"),
+        (noops(1_001), "1 to 1000"),
+        (malformed, "task 2 of"),
+    ] {
         let (status, reply) = post(master, &json!({"tasks": tasks}));
         assert!(status == 400 && reply.to_string().contains(why), "{reply}");
     }
 
     master.ok(&["cluster", "config", "set", "tasks.per_author", "3"]);
     let tasks = eventually("the leader knows the quota", || {
-        let tasks = submit(master, &json!({"tasks": noops(8), "direct": true, "wait_ms": 20_000}));
-        (column(&tasks, "state")[..4] == ["completed", "completed", "completed", "refused"]).then_some(tasks)
+        let tasks = submit(
+            master,
+            &json!({"tasks": noops(8), "direct": true, "wait_ms": 20_000}),
+        );
+        (column(&tasks, "state")[..4] == ["completed", "completed", "completed", "refused"])
+            .then_some(tasks)
     });
-    assert!(column(&tasks, "error")[3].contains("tasks.per_author"), "{tasks:?}");
+    assert!(
+        column(&tasks, "error")[3].contains("tasks.per_author"),
+        "{tasks:?}"
+    );
 }
 
 #[test]
@@ -133,21 +201,31 @@ fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let start = |order: Value| {
         let client = Client::connect(&cluster.leecher.api).unwrap();
-        runtime.spawn(async move { client.post_json::<Value>("/api/v1/tasks", &order).await.unwrap() })
+        runtime.spawn(async move {
+            client
+                .post_json::<Value>("/api/v1/tasks", &order)
+                .await
+                .unwrap()
+        })
     };
 
     eventually("fewer calls than tasks", || {
         let count = || calls(master, "batch") + calls(master, "submit");
         let before = count();
         for request in [(); 50].map(|()| start(json!({"kind": "noop", "direct": true}))) {
-            assert_eq!(runtime.block_on(request).unwrap()["accepted_by"], master.peer);
+            assert_eq!(
+                runtime.block_on(request).unwrap()["accepted_by"],
+                master.peer
+            );
         }
         (1..50).contains(&(count() - before)).then_some(())
     });
 
     let mut orders = noops(20);
     orders.insert(10, stuck());
-    orders.iter_mut().for_each(|order| order["wait_ms"] = 20_000.into());
+    orders
+        .iter_mut()
+        .for_each(|order| order["wait_ms"] = 20_000.into());
     let mut requests: Vec<_> = orders.into_iter().map(start).collect();
     let slow = requests.remove(10);
     for request in requests {
@@ -155,8 +233,12 @@ fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
     }
 
     let pending = eventually("only the slow task is left", || {
-        Some(master.json(&["task", "list", "--state", "pending"])["tasks"].as_array()?.clone())
-            .filter(|tasks| tasks.len() == 1)
+        Some(
+            master.json(&["task", "list", "--state", "pending"])["tasks"]
+                .as_array()?
+                .clone(),
+        )
+        .filter(|tasks| tasks.len() == 1)
     });
     master.ok(&["task", "cancel", column(&pending, "id")[0]]);
     assert_eq!(runtime.block_on(slow).unwrap()["state"], "cancelled");
@@ -173,13 +255,23 @@ fn the_command_fails_unless_every_task_succeeds() {
     fs::write(&file, format!("{large}\n\n").repeat(40)).unwrap();
     for args in [args.to_vec(), [&args[..], &["--direct"]].concat()] {
         let reply = cluster.leecher.json(&args);
-        assert_eq!(column(reply["tasks"].as_array().unwrap(), "state"), ["completed"; 40]);
+        assert_eq!(
+            column(reply["tasks"].as_array().unwrap(), "state"),
+            ["completed"; 40]
+        );
     }
 
-    for (second, why) in [(r#"{"kind": "pin"}"#, "only 1 of 2 tasks"), (r#"{"knd": "noop"}"#, "line 2 is not a task")] {
+    for (second, why) in [
+        (r#"{"kind": "pin"}"#, "only 1 of 2 tasks"),
+        (r#"{"knd": "noop"}"#, "line 2 is not a task"),
+    ] {
         fs::write(&file, format!("{}\n{second}", noops(1)[0])).unwrap();
         let output = cluster.leecher.run(&args);
-        assert!(output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}");
+        assert!(
+            output.status.code() == Some(1)
+                && String::from_utf8_lossy(&output.stderr).contains(why),
+            "{output:?}"
+        );
     }
 }
 
@@ -188,34 +280,77 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
     let cluster = cluster(1);
     let master = &cluster.masters[0];
     let file = tempfile::NamedTempFile::new().unwrap();
-    let args = ["task", "batch", file.path().to_str().unwrap(), "--wait", "--timeout", "3s"];
+    let args = [
+        "task",
+        "batch",
+        file.path().to_str().unwrap(),
+        "--wait",
+        "--timeout",
+        "3s",
+    ];
 
     let huge = json!({"kind": "noop", "params": {"text": "x".repeat(300_000)}});
     fs::write(&file, format!("{}\n{huge}", noops(1)[0])).unwrap();
     assert!(master.fails(&args).contains("line 2 is not a task"));
     assert_eq!(master.json(&["task", "list"])["tasks"], json!([]));
 
-    fs::write(&file, format!("{}\n{}", json!({"kind": "noop", "needs": ["tpu"]}), noops(1)[0])).unwrap();
-    eventually("the task behind the waiting one is shown as completed", || {
-        let output = master.run(&args);
-        assert_eq!(output.status.code(), Some(1));
-        let printed = String::from_utf8(output.stdout).unwrap();
-        printed.lines().map(|line| line.split_whitespace().nth(1).unwrap()).eq(["pending", "completed"]).then_some(())
-    });
+    fs::write(
+        &file,
+        format!(
+            "{}\n{}",
+            json!({"kind": "noop", "needs": ["tpu"]}),
+            noops(1)[0]
+        ),
+    )
+    .unwrap();
+    eventually(
+        "the task behind the waiting one is shown as completed",
+        || {
+            let output = master.run(&args);
+            assert_eq!(output.status.code(), Some(1));
+            let printed = String::from_utf8(output.stdout).unwrap();
+            printed
+                .lines()
+                .map(|line| line.split_whitespace().nth(1).unwrap())
+                .eq(["pending", "completed"])
+                .then_some(())
+        },
+    );
 }
 
 #[test]
 fn accepted_tasks_keep_their_specs_through_a_crash() {
     let mut cluster = cluster(1);
-    let mut tasks = submit(&cluster.leecher, &json!({"tasks": noops(2), "direct": true, "wait_ms": 20_000}));
+    let mut tasks = submit(
+        &cluster.leecher,
+        &json!({"tasks": noops(2), "direct": true, "wait_ms": 20_000}),
+    );
     for direct in [true, false] {
-        tasks.extend(submit(&cluster.leecher, &json!({"tasks": [stuck(), stuck()], "direct": direct, "wait_ms": 1})));
+        tasks.extend(submit(
+            &cluster.leecher,
+            &json!({"tasks": [stuck(), stuck()], "direct": direct, "wait_ms": 1}),
+        ));
     }
-    assert_eq!(column(&tasks, "state"), ["completed", "completed", "pending", "pending", "pending", "pending"]);
+    assert_eq!(
+        column(&tasks, "state"),
+        [
+            "completed",
+            "completed",
+            "pending",
+            "pending",
+            "pending",
+            "pending"
+        ]
+    );
 
     let records = |master: &Daemon| {
-        let mut records: Vec<_> = column(&tasks, "id").iter().map(|id| master.json(&["task", "status", id])).collect();
-        records.iter_mut().for_each(|record| record["waiting"] = Value::Null);
+        let mut records: Vec<_> = column(&tasks, "id")
+            .iter()
+            .map(|id| master.json(&["task", "status", id]))
+            .collect();
+        records
+            .iter_mut()
+            .for_each(|record| record["waiting"] = Value::Null);
         records
     };
     let before = records(&cluster.masters[0]);
@@ -235,7 +370,10 @@ fn accepted_tasks_keep_their_specs_through_a_crash() {
 fn batches_pass_through_followers_and_outlast_the_leader() {
     let mut cluster = cluster(3);
     let run = |member: &Daemon, direct: bool| {
-        let tasks = submit(member, &json!({"tasks": noops(70), "direct": direct, "wait_ms": 20_000}));
+        let tasks = submit(
+            member,
+            &json!({"tasks": noops(70), "direct": direct, "wait_ms": 20_000}),
+        );
         assert_eq!(column(&tasks, "state"), ["completed"; 70], "{tasks:?}");
     };
     for master in &cluster.masters {
@@ -243,8 +381,14 @@ fn batches_pass_through_followers_and_outlast_the_leader() {
         run(master, false);
     }
 
-    let status = cluster.leecher.status_when("a leader", |status| status["leader"].is_string());
-    let leader = cluster.masters.iter().position(|master| status["leader"] == master.peer).unwrap();
+    let status = cluster
+        .leecher
+        .status_when("a leader", |status| status["leader"].is_string());
+    let leader = cluster
+        .masters
+        .iter()
+        .position(|master| status["leader"] == master.peer)
+        .unwrap();
     let leader = cluster.masters.remove(leader);
     let accepted = submit(&cluster.leecher, &json!({"tasks": noops(200)}));
 
@@ -252,15 +396,30 @@ fn batches_pass_through_followers_and_outlast_the_leader() {
     let under_way = [true, false].map(|direct| {
         let client = Client::connect(&cluster.leecher.api).unwrap();
         let order = json!({"tasks": noops(70), "direct": direct});
-        runtime.spawn(async move { client.post_json::<Value>("/api/v1/tasks/batch", &order).await.unwrap() })
+        runtime.spawn(async move {
+            client
+                .post_json::<Value>("/api/v1/tasks/batch", &order)
+                .await
+                .unwrap()
+        })
     });
     leader.kill();
 
     let replies = under_way.map(|request| runtime.block_on(request).unwrap());
-    let later = replies.iter().flat_map(|reply| reply["tasks"].as_array().unwrap());
+    let later = replies
+        .iter()
+        .flat_map(|reply| reply["tasks"].as_array().unwrap());
     for task in accepted.iter().chain(later) {
         assert_eq!(task["state"], "pending", "{task}");
-        let request = format!("GET /api/v2/tasks/status?id={}", task["id"].as_str().unwrap());
-        eventually("it completes", || http(&cluster.leecher, &request, &[], "").2.contains("completed").then_some(()));
+        let request = format!(
+            "GET /api/v2/tasks/status?id={}",
+            task["id"].as_str().unwrap()
+        );
+        eventually("it completes", || {
+            http(&cluster.leecher, &request, &[], "")
+                .2
+                .contains("completed")
+                .then_some(())
+        });
     }
 }

@@ -36,24 +36,63 @@ impl Author {
         let token = master.json(&["cluster", "token", "create", "--role", "leecher"]);
         let token: Token = token["token"].as_str().unwrap().parse().unwrap();
         let key = Keypair::generate_ed25519();
-        let options = NetOptions { listen: Vec::new(), kad_server: false, ..NetOptions::new(key.clone()) };
-        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), tasks).await.unwrap();
-        let master = net.peers().connect(master.address().parse().unwrap()).await.unwrap();
+        let options = NetOptions {
+            listen: Vec::new(),
+            kad_server: false,
+            ..NetOptions::new(key.clone())
+        };
+        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), tasks)
+            .await
+            .unwrap();
+        let master = net
+            .peers()
+            .connect(master.address().parse().unwrap())
+            .await
+            .unwrap();
 
         let storage_id = random::bytes();
-        let join =
-            JoinRequest { role: Role::Leecher, storage_id, peer_key: key.public().encode_protobuf(), addrs: vec![] };
-        let (_, mut stream) = net.streams().open(master, &[rpc::PROTOCOL], Class::Control).await.unwrap();
-        frame::write(&mut stream, &Call { certificate: None, ask: RpcRequest::Join(join) }).await.unwrap();
-        let RpcResponse::Challenge { nonce, .. } = rpc::read_answer(&mut stream, master).await.unwrap() else {
+        let join = JoinRequest {
+            role: Role::Leecher,
+            storage_id,
+            peer_key: key.public().encode_protobuf(),
+            addrs: vec![],
+        };
+        let (_, mut stream) = net
+            .streams()
+            .open(master, &[rpc::PROTOCOL], Class::Control)
+            .await
+            .unwrap();
+        frame::write(
+            &mut stream,
+            &Call {
+                certificate: None,
+                ask: RpcRequest::Join(join),
+            },
+        )
+        .await
+        .unwrap();
+        let RpcResponse::Challenge { nonce, .. } =
+            rpc::read_answer(&mut stream, master).await.unwrap()
+        else {
             panic!("no challenge")
         };
-        frame::write(&mut stream, &token.prove(&net.local_peer(), &storage_id, &nonce)).await.unwrap();
-        let RpcResponse::Admitted(admission) = rpc::read_answer(&mut stream, master).await.unwrap() else {
+        frame::write(
+            &mut stream,
+            &token.prove(&net.local_peer(), &storage_id, &nonce),
+        )
+        .await
+        .unwrap();
+        let RpcResponse::Admitted(admission) = rpc::read_answer(&mut stream, master).await.unwrap()
+        else {
             panic!("not admitted")
         };
 
-        Author { net, key, certificate: admission.certificate, master }
+        Author {
+            net,
+            key,
+            certificate: admission.certificate,
+            master,
+        }
     }
 
     fn spec(&self, kind: &str) -> TaskSpec {
@@ -70,23 +109,38 @@ impl Author {
     }
 
     fn sign(&self, specs: &[TaskSpec]) -> Vec<u8> {
-        self.key.sign(&root_message(specs.iter().map(|spec| spec.id().0.to_vec()).collect())).unwrap()
+        self.key
+            .sign(&root_message(
+                specs.iter().map(|spec| spec.id().0.to_vec()).collect(),
+            ))
+            .unwrap()
     }
 
     fn message(&self, specs: &[TaskSpec], signature: Vec<u8>) -> Vec<u8> {
         let items = to_value(&specs);
         let certificate = to_value(&self.certificate);
         let batch = cbor!({"items" => items, "certificate" => certificate, "signature" => Value::Bytes(signature)});
-        base::cbor::to_vec(&cbor!({"v" => 2, "salt" => random::u64(), "batch" => batch.unwrap()}).unwrap())
+        base::cbor::to_vec(
+            &cbor!({"v" => 2, "salt" => random::u64(), "batch" => batch.unwrap()}).unwrap(),
+        )
     }
 
     async fn subscribe(&self, name: &str) -> Receiver<Incoming> {
-        let topic = format!("ipfs-kit/{}/{name}/{}", self.certificate.cluster(), self.certificate.peer);
+        let topic = format!(
+            "ipfs-kit/{}/{name}/{}",
+            self.certificate.cluster(),
+            self.certificate.peer
+        );
         self.net.gossip().subscribe(&topic, 256).await.unwrap()
     }
 
     /// Publishes messages until one arrives at `answers`.
-    async fn exchange(&self, topic: &str, messages: &[Vec<u8>], answers: &mut Receiver<Incoming>) -> Vec<u8> {
+    async fn exchange(
+        &self,
+        topic: &str,
+        messages: &[Vec<u8>],
+        answers: &mut Receiver<Incoming>,
+    ) -> Vec<u8> {
         let topic = format!("ipfs-kit/{}/{topic}", self.certificate.cluster());
         loop {
             if let Ok(answer) = timeout(REPEAT, answers.recv()).await {
@@ -101,9 +155,19 @@ impl Author {
 
     async fn call(&self, ask: Value) -> Value {
         let protocols = ["/ipfs-kit/cluster/1.4.0"];
-        let (_, mut stream) = self.net.streams().open(self.master, &protocols, Class::Control).await.unwrap();
+        let (_, mut stream) = self
+            .net
+            .streams()
+            .open(self.master, &protocols, Class::Control)
+            .await
+            .unwrap();
         let call = cbor!({"certificate" => to_value(&self.certificate), "ask" => ask}).unwrap();
-        frame::write(&mut stream, &cbor!({"level" => FEATURE_LEVEL, "call" => call}).unwrap()).await.unwrap();
+        frame::write(
+            &mut stream,
+            &cbor!({"level" => FEATURE_LEVEL, "call" => call}).unwrap(),
+        )
+        .await
+        .unwrap();
         frame::read(&mut stream, 1 << 20).await.unwrap().unwrap()
     }
 }
@@ -129,7 +193,9 @@ fn to_value(value: &impl serde::Serialize) -> Value {
 
 fn field<T: DeserializeOwned>(mut value: &Value, path: &str) -> T {
     for name in path.split('.') {
-        let entry = value.as_map().and_then(|map| map.iter().find(|(key, _)| key.as_text() == Some(name)));
+        let entry = value
+            .as_map()
+            .and_then(|map| map.iter().find(|(key, _)| key.as_text() == Some(name)));
         value = &entry.unwrap_or_else(|| panic!("no {name} in {value:?}")).1;
     }
     decode(&base::cbor::to_vec(value))
@@ -138,7 +204,16 @@ fn field<T: DeserializeOwned>(mut value: &Value, path: &str) -> T {
 /// The bodies of a batch of receipts, whose signature is checked.
 fn receipts(batch: &Value) -> Vec<ReceiptBody> {
     let bodies: Vec<ReceiptBody> = field(batch, "items");
-    let leaf = |body| Sha256::digest([&b"ipfs-kit task receipt v1\0"[..], &base::cbor::to_vec(body)].concat()).to_vec();
+    let leaf = |body| {
+        Sha256::digest(
+            [
+                &b"ipfs-kit task receipt v1\0"[..],
+                &base::cbor::to_vec(body),
+            ]
+            .concat(),
+        )
+        .to_vec()
+    };
     let signed = root_message(bodies.iter().map(leaf).collect());
 
     let certificate: Certificate = field(batch, "certificate");
@@ -153,11 +228,26 @@ async fn publishes(author: &Author, master: &Daemon) {
 
     let [first, second, pin, malformed, added, beside] =
         ["noop", "noop", "pin", "No Kind", "noop", "noop"].map(|kind| author.spec(kind));
-    let good = [first.clone(), pin.clone(), first.clone(), malformed.clone(), second.clone()];
-    let with_foreign = [beside.clone(), TaskSpec { author: author.master, ..author.spec("noop") }];
+    let good = [
+        first.clone(),
+        pin.clone(),
+        first.clone(),
+        malformed.clone(),
+        second.clone(),
+    ];
+    let with_foreign = [
+        beside.clone(),
+        TaskSpec {
+            author: author.master,
+            ..author.spec("noop")
+        },
+    ];
     let too_many = vec![beside.clone(); 65];
     let messages = [
-        author.message(&[&good[..], std::slice::from_ref(&added)].concat(), author.sign(&good)),
+        author.message(
+            &[&good[..], std::slice::from_ref(&added)].concat(),
+            author.sign(&good),
+        ),
         author.message(&with_foreign, author.sign(&with_foreign)),
         author.message(&too_many, author.sign(&too_many)),
         author.message(&[], author.sign(&good)),
@@ -171,47 +261,102 @@ async fn publishes(author: &Author, master: &Daemon) {
             let message = decode(&author.exchange("batches", &messages, &mut answers).await);
             let bodies = receipts(&field(&message, "batch"));
             ended.extend(
-                bodies.iter().filter(|body| matches!(body, ReceiptBody::Outcome { .. })).map(ReceiptBody::task),
+                bodies
+                    .iter()
+                    .filter(|body| matches!(body, ReceiptBody::Outcome { .. }))
+                    .map(ReceiptBody::task),
             );
         }
     }
     let mut refused = BTreeSet::new();
     while refused != BTreeSet::from([pin.id(), malformed.id()]) {
         let message = decode(&author.exchange("batches", &messages, &mut refusals).await);
-        refused.insert(field::<TaskId>(&field::<Vec<Value>>(&message, "items")[0], "body.task"));
+        refused.insert(field::<TaskId>(
+            &field::<Vec<Value>>(&message, "items")[0],
+            "body.task",
+        ));
     }
 
-    assert_eq!(master.json(&["task", "status", &first.id().to_string()])["attempts"], 1);
+    assert_eq!(
+        master.json(&["task", "status", &first.id().to_string()])["attempts"],
+        1
+    );
     for absent in [&added, &beside, &with_foreign[1], &pin] {
         master.fails(&["task", "status", &absent.id().to_string()]);
     }
 
     // A message of the released form gets receipts of that form.
-    let single = author.spec("noop").sign(author.certificate.clone(), &author.key).unwrap();
+    let single = author
+        .spec("noop")
+        .sign(author.certificate.clone(), &author.key)
+        .unwrap();
     let messages = Payload::pack(vec![single], random::u64);
-    while read_receipts(&author.exchange("submissions", &messages, &mut answers).await, &first.cluster, 0).is_err() {}
+    while read_receipts(
+        &author
+            .exchange("submissions", &messages, &mut answers)
+            .await,
+        &first.cluster,
+        0,
+    )
+    .is_err()
+    {}
 }
 
 async fn calls(author: &Author) {
     let good = author.spec("noop");
-    let foreign = TaskSpec { author: author.master, ..author.spec("noop") };
+    let foreign = TaskSpec {
+        author: author.master,
+        ..author.spec("noop")
+    };
     let specs = to_value(&[good.clone(), author.spec("pin"), foreign, good.clone()]);
-    let answer = author.call(cbor!({"batch" => {"submit" => specs}}).unwrap()).await;
+    let answer = author
+        .call(cbor!({"batch" => {"submit" => specs}}).unwrap())
+        .await;
 
     let tasks: Vec<Value> = field(&answer, "batch.tasks");
-    assert_eq!([1, 2].map(|at| field::<String>(&tasks[at], "error.kind")), ["denied", "denied"]);
+    assert_eq!(
+        [1, 2].map(|at| field::<String>(&tasks[at], "error.kind")),
+        ["denied", "denied"]
+    );
     let bodies = receipts(&field(&answer, "batch.receipts"));
-    assert!(bodies.len() == 2 && bodies[0] == bodies[1] && bodies[0].task() == good.id(), "{bodies:?}");
+    assert!(
+        bodies.len() == 2 && bodies[0] == bodies[1] && bodies[0].task() == good.id(),
+        "{bodies:?}"
+    );
 
     // One spec of a batch stands alone with its proof, except where released members check it too.
     let pair = [author.spec("noop"), good];
     let signature = [PROOF_TAG, &[1, 1], &pair[1].id().0, &author.sign(&pair)].concat();
-    let proven = SignedSpec { spec: pair[0].clone(), certificate: author.certificate.clone(), signature };
-    let forged = SignedSpec { spec: author.spec("noop"), ..proven.clone() };
-    let submit = async |signed: &SignedSpec| author.call(cbor!({"submit" => to_value(signed)}).unwrap()).await;
-    assert_eq!(field::<TaskId>(&submit(&proven).await, "receipt.body.accepted.task"), pair[0].id());
-    assert_eq!(field::<String>(&submit(&forged).await, "error.kind"), "denied");
-    assert!(read_specs(&Payload::pack(vec![proven], random::u64)[0], &pair[0].cluster, time::unix_ms()).is_err());
+    let proven = SignedSpec {
+        spec: pair[0].clone(),
+        certificate: author.certificate.clone(),
+        signature,
+    };
+    let forged = SignedSpec {
+        spec: author.spec("noop"),
+        ..proven.clone()
+    };
+    let submit = async |signed: &SignedSpec| {
+        author
+            .call(cbor!({"submit" => to_value(signed)}).unwrap())
+            .await
+    };
+    assert_eq!(
+        field::<TaskId>(&submit(&proven).await, "receipt.body.accepted.task"),
+        pair[0].id()
+    );
+    assert_eq!(
+        field::<String>(&submit(&forged).await, "error.kind"),
+        "denied"
+    );
+    assert!(
+        read_specs(
+            &Payload::pack(vec![proven], random::u64)[0],
+            &pair[0].cluster,
+            time::unix_ms()
+        )
+        .is_err()
+    );
 }
 
 #[test]

@@ -13,7 +13,10 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
     all.push(worker);
     let cluster = one_cluster(&all);
     stdout(all[0].run(&["cluster", "config", "set", "pins.repair_delay", "77"]));
-    let founder = all.iter().position(|one| one.log().contains("founds the cluster")).unwrap();
+    let founder = all
+        .iter()
+        .position(|one| one.log().contains("founds the cluster"))
+        .unwrap();
 
     all.iter_mut().for_each(Process::kill);
     all[founder].wipe();
@@ -23,12 +26,16 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
 
     // All come back at other addresses.
     all[founder].kill();
-    let site = Site { network: Site::new(0).network, ..site };
+    let site = Site {
+        network: Site::new(0).network,
+        ..site
+    };
     let mut all = site.start_masters();
     all.push(site.start(3, "worker"));
     assert_eq!(one_cluster(&all), cluster);
-    all[founder]
-        .until(&["cluster", "config", "history"], |history| history["changes"][0]["settings"][0]["after"] == 77);
+    all[founder].until(&["cluster", "config", "history"], |history| {
+        history["changes"][0]["settings"][0]["after"] == 77
+    });
 }
 
 #[test]
@@ -37,17 +44,27 @@ fn five_candidates_found_one_cluster_and_six_found_none() {
     one_cluster(&five.start_masters());
     let six = Site::new(6);
     for candidate in &[0, 1, 2].map(|n| six.start(n, "master")) {
-        candidate.logs("set cluster.expect to at least 4").waits("could found two clusters");
+        candidate
+            .logs("set cluster.expect to at least 4")
+            .waits("could found two clusters");
     }
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn masters_start_in_any_order() {
-    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+    for order in [
+        [0, 1, 2],
+        [0, 2, 1],
+        [1, 0, 2],
+        [1, 2, 0],
+        [2, 0, 1],
+        [2, 1, 0],
+    ] {
         let (site, mut all) = (Site::new(3), Vec::new());
         for n in order {
-            all.iter().for_each(|one: &Process| one.waits(&format!("{} of 3 masters", all.len())));
+            all.iter()
+                .for_each(|one: &Process| one.waits(&format!("{} of 3 masters", all.len())));
             all.push(site.start(n, "master"));
         }
         one_cluster(&all);
@@ -80,7 +97,9 @@ fn a_master_may_be_killed_at_each_step() {
         let victim = (0..WAIT_LIMIT.as_millis()).find_map(|_| {
             std::thread::sleep(Duration::from_millis(1));
             for (n, one) in all.iter().enumerate() {
-                if !reached.contains(&n) && (one.repo.join(step).exists() || one.log().contains(step)) {
+                if !reached.contains(&n)
+                    && (one.repo.join(step).exists() || one.log().contains(step))
+                {
                     reached.push(n);
                 }
             }

@@ -14,16 +14,25 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
     let mut workers = all.split_off(3);
     all.iter_mut().for_each(Process::wipe);
     all = site.start_masters();
-    all[0].warns(&format!("earlier cluster {earlier} look for their masters here (3,"));
+    all[0].warns(&format!(
+        "earlier cluster {earlier} look for their masters here (3,"
+    ));
     stderr(all[0].run(&["cluster", "status", "--check"]));
-    workers[0].logs("lead to another cluster").waits("cluster leave --force");
-    workers[0].until(&["doctor"], |found| found.to_string().contains("lead to another cluster"));
+    workers[0]
+        .logs("lead to another cluster")
+        .waits("cluster leave --force");
+    workers[0].until(&["doctor"], |found| {
+        found.to_string().contains("lead to another cluster")
+    });
 
     // One leaves through its daemon, one without, and one loses the files of its membership.
     workers[1..].iter_mut().for_each(Process::kill);
     for worker in &workers[..2] {
         let left = stdout(worker.run(&["cluster", "leave", "--force", "--format", "json"]));
-        assert!(left.contains(&earlier) && left.contains("no master has confirmed"), "{left}");
+        assert!(
+            left.contains(&earlier) && left.contains("no master has confirmed"),
+            "{left}"
+        );
         assert_eq!(worker.own_pins().trim(), cid);
     }
     fs::remove_dir_all(workers[2].repo.join("cluster")).unwrap();
@@ -35,7 +44,12 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
         stdout(worker.run(&["repo", "gc"]));
         assert_eq!(stdout(worker.run(&["cat", "--offline", &cid])), "content");
         fs::write(site.path("pins"), worker.own_pins()).unwrap();
-        stdout(worker.run(&["cluster", "pin", "import", site.path("pins").to_str().unwrap()]));
+        stdout(worker.run(&[
+            "cluster",
+            "pin",
+            "import",
+            site.path("pins").to_str().unwrap(),
+        ]));
     }
     all[0].has_copies(&cid, 2);
 
@@ -52,7 +66,10 @@ fn only_a_workers_secret_opens_the_alert_about_an_earlier_cluster() {
     let site = Site::new(1);
     let mut master = site.start(0, "master");
     fs::copy(site.path("worker"), site.path("other")).unwrap();
-    let stranger = Process::spawn(site.command(1, "other", &["worker"]).env("IPFS_KIT_LOG", "debug"));
+    let stranger = Process::spawn(
+        site.command(1, "other", &["worker"])
+            .env("IPFS_KIT_LOG", "debug"),
+    );
     let leecher = Process::spawn(&mut site.command(2, "leecher", &["daemon"]));
     let mut worker = site.start(3, "worker");
     let [.., peer] = [&stranger, &leecher, &worker].map(Process::peer);
@@ -66,7 +83,12 @@ fn only_a_workers_secret_opens_the_alert_about_an_earlier_cluster() {
 
     let _worker = site.start(3, "worker");
     let status = master.warns("look for their masters");
-    assert!(status["warnings"].to_string().contains(&format!("(1, such as {peer})")), "{status}");
+    assert!(
+        status["warnings"]
+            .to_string()
+            .contains(&format!("(1, such as {peer})")),
+        "{status}"
+    );
 }
 
 #[test]
@@ -83,7 +105,10 @@ fn the_status_names_a_wiped_majority_and_its_advice_works() {
     }
     for asked in [&all[0], &all[3]] {
         let warnings = asked.warns("empty repos (node-1, node-2)")["warnings"].to_string();
-        assert!(warnings.contains("recover --confirm") && !warnings.contains("that are down"), "{warnings}");
+        assert!(
+            warnings.contains("recover --confirm") && !warnings.contains("that are down"),
+            "{warnings}"
+        );
     }
 
     all[0].kill();

@@ -31,12 +31,21 @@ struct Process {
 }
 
 fn stdout(out: Output) -> String {
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     String::from_utf8(out.stdout).unwrap()
 }
 
 fn stderr(out: Output) -> String {
-    assert_eq!(out.status.code(), Some(1), "{}", String::from_utf8_lossy(&out.stdout));
+    assert_eq!(
+        out.status.code(),
+        Some(1),
+        "{}",
+        String::from_utf8_lossy(&out.stdout)
+    );
     String::from_utf8(out.stderr).unwrap()
 }
 
@@ -45,7 +54,11 @@ impl Site {
     fn new(masters: usize) -> Site {
         let mut random = Random::new();
         let network = format!("127.{}.{}", 1 + random.below(250), random.below(250));
-        let site = Site { folder: tempfile::tempdir().unwrap(), network, masters };
+        let site = Site {
+            folder: tempfile::tempdir().unwrap(),
+            network,
+            masters,
+        };
         site.secret("master", &[]);
         for role in ["worker", "leecher"] {
             site.secret(role, &["--role", role, "--from", "master"]);
@@ -58,8 +71,14 @@ impl Site {
     }
 
     fn secret(&self, file: &str, args: &[&str]) -> String {
-        let secret =
-            stdout(binary().current_dir(&self.folder).args(["cluster", "secret"]).args(args).output().unwrap());
+        let secret = stdout(
+            binary()
+                .current_dir(&self.folder)
+                .args(["cluster", "secret"])
+                .args(args)
+                .output()
+                .unwrap(),
+        );
         fs::write(self.path(file), &secret).unwrap();
         secret
     }
@@ -71,11 +90,23 @@ impl Site {
     /// Machine `n`, called `node-N`, with the secret in the file `secret`.
     fn command(&self, n: usize, secret: &str, args: &[&str]) -> Command {
         let mut command = binary();
-        command.args(args).args(["--api", "127.0.0.1:0", "--swarm", &self.address(n)]);
-        command.env("IPFS_KIT_PATH", self.path(&n.to_string())).env("IPFS_KIT_CLUSTER_SECRET_FILE", self.path(secret));
-        command.env("IPFS_KIT_CLUSTER_JOIN", (0..self.masters).map(|n| self.address(n)).collect::<Vec<_>>().join(","));
+        command
+            .args(args)
+            .args(["--api", "127.0.0.1:0", "--swarm", &self.address(n)]);
+        command
+            .env("IPFS_KIT_PATH", self.path(&n.to_string()))
+            .env("IPFS_KIT_CLUSTER_SECRET_FILE", self.path(secret));
+        command.env(
+            "IPFS_KIT_CLUSTER_JOIN",
+            (0..self.masters)
+                .map(|n| self.address(n))
+                .collect::<Vec<_>>()
+                .join(","),
+        );
         command.env("IPFS_KIT_CLUSTER_EXPECT", self.masters.min(3).to_string());
-        command.env("IPFS_KIT_NODE_NAME", format!("node-{n}")).env("IPFS_KIT_GATEWAY_ADDRESS", "off");
+        command
+            .env("IPFS_KIT_NODE_NAME", format!("node-{n}"))
+            .env("IPFS_KIT_GATEWAY_ADDRESS", "off");
         // A loaded machine delays heartbeats as a long distance does.
         command.env("IPFS_KIT_CLUSTER_TIMING", "wan");
         command
@@ -92,9 +123,23 @@ impl Site {
 
 impl Process {
     fn spawn(command: &mut Command) -> Process {
-        let repo = PathBuf::from(command.get_envs().find(|(name, _)| *name == "IPFS_KIT_PATH").unwrap().1.unwrap());
+        let repo = PathBuf::from(
+            command
+                .get_envs()
+                .find(|(name, _)| *name == "IPFS_KIT_PATH")
+                .unwrap()
+                .1
+                .unwrap(),
+        );
         let log = File::create(repo.with_extension("log")).unwrap();
-        Process { child: command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap(), repo }
+        Process {
+            child: command
+                .stdout(log.try_clone().unwrap())
+                .stderr(log)
+                .spawn()
+                .unwrap(),
+            repo,
+        }
     }
 
     fn log(&self) -> String {
@@ -111,13 +156,22 @@ impl Process {
     }
 
     fn run(&self, args: &[&str]) -> Output {
-        binary().arg("--repo").arg(&self.repo).args(args).output().unwrap()
+        binary()
+            .arg("--repo")
+            .arg(&self.repo)
+            .args(args)
+            .output()
+            .unwrap()
     }
 
     /// Polls a command until `wanted` accepts its JSON.
     fn until(&self, args: &[&str], wanted: impl Fn(&Value) -> bool) -> Value {
         let args = [args, &["--format", "json"]].concat();
-        eventually(&args.join(" "), || serde_json::from_slice(&self.run(&args).stdout).ok().filter(&wanted))
+        eventually(&args.join(" "), || {
+            serde_json::from_slice(&self.run(&args).stdout)
+                .ok()
+                .filter(&wanted)
+        })
     }
 
     fn status(&self, wanted: impl Fn(&Value) -> bool) -> Value {
@@ -126,31 +180,55 @@ impl Process {
 
     /// Waits until it names this obstacle to its membership.
     fn waits(&self, why: &str) {
-        eventually(why, || stderr(self.run(&["cluster", "status"])).contains(why).then_some(()));
+        eventually(why, || {
+            stderr(self.run(&["cluster", "status"]))
+                .contains(why)
+                .then_some(())
+        });
     }
 
     fn peer(&self) -> String {
-        self.status(|status| status["me"]["name"].is_string())["me"]["peer"].as_str().unwrap().to_owned()
+        self.status(|status| status["me"]["name"].is_string())["me"]["peer"]
+            .as_str()
+            .unwrap()
+            .to_owned()
     }
 
     /// Waits until a warning of its status has this text.
     fn warns(&self, text: &str) -> Value {
-        self.status(|status| status["healthy"] == false && status["warnings"].to_string().contains(text))
+        self.status(|status| {
+            status["healthy"] == false && status["warnings"].to_string().contains(text)
+        })
     }
 
     /// Adds a text, and waits until the cluster has so many copies of it. Returns its CID.
     fn pin(&self, text: &str, copies: usize) -> String {
         let file = self.repo.with_extension("txt");
         fs::write(&file, text).unwrap();
-        let cid = stdout(self.run(&["add", "-q", "--pin=false", file.to_str().unwrap()])).trim().to_owned();
-        stdout(self.run(&["cluster", "pin", "add", &cid, "--copies", &copies.to_string()]));
+        let cid = stdout(self.run(&["add", "-q", "--pin=false", file.to_str().unwrap()]))
+            .trim()
+            .to_owned();
+        stdout(self.run(&[
+            "cluster",
+            "pin",
+            "add",
+            &cid,
+            "--copies",
+            &copies.to_string(),
+        ]));
         self.has_copies(&cid, copies);
         cid
     }
 
     fn has_copies(&self, cid: &str, count: usize) {
         self.until(&["cluster", "pin", "status", cid], |pin| {
-            pin["copies"].as_array().into_iter().flatten().filter(|copy| copy["state"] == "pinned").count() >= count
+            pin["copies"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|copy| copy["state"] == "pinned")
+                .count()
+                >= count
         });
     }
 
@@ -159,7 +237,8 @@ impl Process {
     }
 
     fn signal(&self, signal: rustix::process::Signal) {
-        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).unwrap();
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal)
+            .unwrap();
     }
 
     fn kill(&mut self) {
@@ -189,11 +268,24 @@ fn members(status: &Value) -> &[Value] {
 /// Waits until exactly these are the members of one healthy cluster, with names, and all masters vote. Returns its ID.
 fn one_cluster(all: &[Process]) -> String {
     let statuses: Vec<_> = all.iter().map(|one| one.status(|_| true)).collect();
-    assert!(statuses.iter().all(|status| status["cluster"] == statuses[0]["cluster"]), "{statuses:#?}");
-    let peers: BTreeSet<_> = statuses.iter().map(|status| status["me"]["peer"].as_str()).collect();
+    assert!(
+        statuses
+            .iter()
+            .all(|status| status["cluster"] == statuses[0]["cluster"]),
+        "{statuses:#?}"
+    );
+    let peers: BTreeSet<_> = statuses
+        .iter()
+        .map(|status| status["me"]["peer"].as_str())
+        .collect();
     all[0].status(|status| {
-        let is_settled = |member: &Value| member["name"].is_string() && member["voter"] == (member["role"] == "master");
-        let listed: BTreeSet<_> = members(status).iter().map(|member| member["peer"].as_str()).collect();
+        let is_settled = |member: &Value| {
+            member["name"].is_string() && member["voter"] == (member["role"] == "master")
+        };
+        let listed: BTreeSet<_> = members(status)
+            .iter()
+            .map(|member| member["peer"].as_str())
+            .collect();
         status["healthy"] == true && listed == peers && members(status).iter().all(is_settled)
     });
     statuses[0]["cluster"].as_str().unwrap().to_owned()

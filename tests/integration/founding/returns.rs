@@ -5,7 +5,10 @@ use rustix::process::Signal;
 use super::*;
 
 fn named(site: &Site, n: usize, role: &str, name: &str) -> Process {
-    let process = Process::spawn(site.command(n, role, &[role]).env("IPFS_KIT_NODE_NAME", name));
+    let process = Process::spawn(
+        site.command(n, role, &[role])
+            .env("IPFS_KIT_NODE_NAME", name),
+    );
     process.peer();
     process
 }
@@ -18,14 +21,19 @@ fn lists(status: &Value, peer: &str) -> bool {
 fn a_name_that_several_members_have_replaces_none_and_one_command_removes_them() {
     let site = Site::new(1);
     let master = site.start(0, "master");
-    let [first, second] = [1, 2].map(|n| named(&site, n, "worker", "twin")).map(|twin| twin.peer());
+    let [first, second] = [1, 2]
+        .map(|n| named(&site, n, "worker", "twin"))
+        .map(|twin| twin.peer());
 
     let third = named(&site, 3, "worker", "twin");
     assert_eq!(members(&master.status(|_| true)).len(), 4);
     master.warns("3 members are called twin");
 
     let said = stderr(master.run(&["cluster", "remove", "--force", "nobody", &first]));
-    assert!(said.contains("stopped after 0 of 2") && said.contains("is called nobody"), "{said}");
+    assert!(
+        said.contains("stopped after 0 of 2") && said.contains("is called nobody"),
+        "{said}"
+    );
     let removed = stdout(master.run(&["cluster", "remove", "--force", &first, &second]));
     assert_eq!(removed.matches("worker removed").count(), 2, "{removed}");
     one_cluster(&[master, third]);
@@ -40,7 +48,9 @@ fn a_drained_worker_that_starts_again_is_named() {
 
     all[1].kill();
     all[1] = site.start(1, "worker");
-    all[0].logs("is still drained").status(|status| status["notes"].to_string().contains("cluster undrain"));
+    all[0]
+        .logs("is still drained")
+        .status(|status| status["notes"].to_string().contains("cluster undrain"));
 }
 
 #[test]
@@ -95,12 +105,21 @@ fn lost_workers_expire_unless_a_pin_lacks_their_copy_and_return_without_a_token(
     let set = |key, value| stdout(master.run(&["cluster", "config", "set", key, value]));
 
     let token = stdout(master.run(&["cluster", "token", "create", "--role", "worker"]));
-    let without_secret =
-        |n, args: &[&str]| Process::spawn(site.command(n, "", args).env_remove("IPFS_KIT_CLUSTER_SECRET_FILE"));
+    let without_secret = |n, args: &[&str]| {
+        Process::spawn(
+            site.command(n, "", args)
+                .env_remove("IPFS_KIT_CLUSTER_SECRET_FILE"),
+        )
+    };
     let join = ["worker", "--token", token.trim()];
     let [empty, banned] = [2, 3].map(|n| without_secret(n, &join).peer());
     stdout(master.run(&["cluster", "token", "revoke", token.trim()]));
-    let lost = |status: &Value| members(status).iter().filter(|member| member["state"] == "lost").count();
+    let lost = |status: &Value| {
+        members(status)
+            .iter()
+            .filter(|member| member["state"] == "lost")
+            .count()
+    };
     master.status(|status| lost(status) == 2);
 
     set("pins.repair_delay", "0");

@@ -6,14 +6,21 @@ use super::*;
 fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
     let site = Site::new(3);
     let wrong = site.secret("other", &[]);
-    let all =
-        [site.start(0, "master"), site.start(1, "master"), Process::spawn(&mut site.command(2, "other", &["master"]))];
-    all.iter().for_each(|one| one.waits("it has another secret"));
+    let all = [
+        site.start(0, "master"),
+        site.start(1, "master"),
+        Process::spawn(&mut site.command(2, "other", &["master"])),
+    ];
+    all.iter()
+        .for_each(|one| one.waits("it has another secret"));
     all[0].waits("2 of 3 masters");
     let right = site.secret("next", &["--role", "master", "--from", "master"]);
     fs::rename(site.path("next"), site.path("other")).unwrap();
     one_cluster(&all);
-    assert!(all.iter().all(|one| !one.log().contains(wrong.trim()) && !one.log().contains(right.trim())));
+    assert!(
+        all.iter()
+            .all(|one| !one.log().contains(wrong.trim()) && !one.log().contains(right.trim()))
+    );
 }
 
 #[test]
@@ -25,14 +32,31 @@ fn bad_settings_and_lesser_secrets_end_the_daemon() {
         ("leecher", "worker", "", "admits no worker"),
         ("typed", "worker", "", "line 1 is no cluster secret"),
         ("master", "master", "CLUSTER_JOIN", "needs cluster.join"),
-        ("master", "master", "CLUSTER_SECRET_FILE", "needs cluster.secret_file"),
+        (
+            "master",
+            "master",
+            "CLUSTER_SECRET_FILE",
+            "needs cluster.secret_file",
+        ),
     ] {
-        let said = stderr(site.command(0, secret, &[role]).env_remove(format!("IPFS_KIT_{unset}")).output().unwrap());
+        let said = stderr(
+            site.command(0, secret, &[role])
+                .env_remove(format!("IPFS_KIT_{unset}"))
+                .output()
+                .unwrap(),
+        );
         assert!(said.contains(why) && !said.contains("hunter2"), "{said}");
     }
-    let raised = binary().args(["cluster", "secret", "--role", "master", "--from"]).arg(site.path("worker")).output();
+    let raised = binary()
+        .args(["cluster", "secret", "--role", "master", "--from"])
+        .arg(site.path("worker"))
+        .output();
     assert!(stderr(raised.unwrap()).contains("cannot be derived"));
-    let mut alone = site.command(1, "worker", &["worker", "--master", &site.address(0), "--timeout", "200ms"]);
+    let mut alone = site.command(
+        1,
+        "worker",
+        &["worker", "--master", &site.address(0), "--timeout", "200ms"],
+    );
     assert!(stderr(alone.output().unwrap()).contains("gave up"));
 }
 
@@ -46,9 +70,16 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
     )];
     all[0].ready();
     // Its file is written after its start.
-    all.push(Process::spawn(&mut site.command(1, "new-worker", &["daemon"])));
+    all.push(Process::spawn(&mut site.command(
+        1,
+        "new-worker",
+        &["daemon"],
+    )));
     all[1].waits("cluster.secret_file");
-    let (old, new) = (fs::read_to_string(site.path("master")).unwrap(), site.secret("new", &[]));
+    let (old, new) = (
+        fs::read_to_string(site.path("master")).unwrap(),
+        site.secret("new", &[]),
+    );
     site.secret("new-worker", &["--role", "worker", "--from", "new"]);
     fs::write(site.path("master"), format!("{new}{old}")).unwrap();
     all.push(site.start(2, "worker"));
@@ -76,7 +107,10 @@ fn a_master_reports_a_damaged_file_and_takes_a_secret_appended_without_a_line_br
     let new = site.secret("new", &[]);
 
     fs::write(site.path("joined"), format!("{}{new}", old.trim())).unwrap();
-    assert_eq!(site.secret("split", &["--role", "master", "--from", "joined"]), format!("{old}{new}"));
+    assert_eq!(
+        site.secret("split", &["--role", "master", "--from", "joined"]),
+        format!("{old}{new}")
+    );
 
     fs::write(site.path("master"), &old[..40]).unwrap();
     let worker = site.start(1, "worker");
@@ -94,11 +128,23 @@ fn a_master_that_has_not_joined_does_not_call_the_first_token_wrong() {
     let first = new_token();
     fs::write(site.path("api-token"), &first).unwrap();
     let mut command = site.command(0, "master", &["master"]);
-    let master = Process::spawn(command.env("IPFS_KIT_API_FIRST_TOKEN_FILE", site.path("api-token")));
-    let api = eventually("the API listens", || fs::read_to_string(master.repo.join("api")).ok());
+    let master =
+        Process::spawn(command.env("IPFS_KIT_API_FIRST_TOKEN_FILE", site.path("api-token")));
+    let api = eventually("the API listens", || {
+        fs::read_to_string(master.repo.join("api")).ok()
+    });
 
-    for (token, expected) in [(first, "503 - Service Unavailable: this node has not joined"), (new_token(), "401")] {
-        let said = stderr(binary().env("IPFS_KIT_API_TOKEN", token).args(["--api-url", &api, "id"]).output().unwrap());
+    for (token, expected) in [
+        (first, "503 - Service Unavailable: this node has not joined"),
+        (new_token(), "401"),
+    ] {
+        let said = stderr(
+            binary()
+                .env("IPFS_KIT_API_TOKEN", token)
+                .args(["--api-url", &api, "id"])
+                .output()
+                .unwrap(),
+        );
         assert!(said.contains(expected), "{said}");
     }
 }

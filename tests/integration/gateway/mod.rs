@@ -46,16 +46,33 @@ impl Gateway {
     fn start_with(settings: &str, start: Start) -> Gateway {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("config.yaml");
-        let text = format!("discovery: {{mdns: false}}\ngateway: {{address: '127.0.0.1:0', {settings}}}\n");
+        let text = format!(
+            "discovery: {{mdns: false}}\ngateway: {{address: '127.0.0.1:0', {settings}}}\n"
+        );
         fs::write(&config, text).unwrap();
-        let start = Start { extra: vec!["--config", config.to_str().unwrap()], ..start };
+        let start = Start {
+            extra: vec!["--config", config.to_str().unwrap()],
+            ..start
+        };
         let daemon = Daemon::start(&folder.path().join("repo"), &start);
-        let address = fs::read_to_string(daemon.repo.join("gateway")).unwrap().replace("http://", "");
-        Gateway { daemon, address, folder }
+        let address = fs::read_to_string(daemon.repo.join("gateway"))
+            .unwrap()
+            .replace("http://", "");
+        Gateway {
+            daemon,
+            address,
+            folder,
+        }
     }
 
     fn with_env(settings: &str, env: &[(&str, &str)]) -> Gateway {
-        Gateway::start_with(settings, Start { env: env.to_vec(), ..Start::default() })
+        Gateway::start_with(
+            settings,
+            Start {
+                env: env.to_vec(),
+                ..Start::default()
+            },
+        )
     }
 
     /// Writes a file beside the repo; returns its path.
@@ -66,30 +83,49 @@ impl Gateway {
     }
 
     fn run(&self, args: &[&str]) -> String {
-        String::from_utf8(self.daemon.ok(args)).unwrap().trim().to_owned()
+        String::from_utf8(self.daemon.ok(args))
+            .unwrap()
+            .trim()
+            .to_owned()
     }
 
     /// Adds a folder without a pin; returns its CID.
     fn add(&self, files: &[(impl AsRef<str>, impl AsRef<[u8]>)], flags: &[&str]) -> String {
-        let root = tempfile::Builder::new().prefix("site").tempdir_in(&self.folder).unwrap();
+        let root = tempfile::Builder::new()
+            .prefix("site")
+            .tempdir_in(&self.folder)
+            .unwrap();
         for (name, bytes) in files {
             let path = root.path().join(name.as_ref());
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, bytes).unwrap();
         }
-        self.run(&[&["add", "-rQ", "--pin=false", root.path().to_str().unwrap()], flags].concat())
+        self.run(
+            &[
+                &["add", "-rQ", "--pin=false", root.path().to_str().unwrap()],
+                flags,
+            ]
+            .concat(),
+        )
     }
 
     fn cid_of(&self, root: &str, path: &str) -> String {
-        self.run(&["resolve", &format!("/ipfs/{root}/{path}")]).replace("/ipfs/", "")
+        self.run(&["resolve", &format!("/ipfs/{root}/{path}")])
+            .replace("/ipfs/", "")
     }
 
     fn send(&self, line: &str, headers: &[&str]) -> TcpStream {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
-        let host = if headers.iter().any(|header| header.starts_with("Host")) { "" } else { "Host: 127.0.0.1\r\n" };
+        let host = if headers.iter().any(|header| header.starts_with("Host")) {
+            ""
+        } else {
+            "Host: 127.0.0.1\r\n"
+        };
         let headers = [headers, &["Connection: close"]].concat().join("\r\n");
-        stream.write_all(format!("{line} HTTP/1.1\r\n{host}{headers}\r\n\r\n").as_bytes()).unwrap();
+        stream
+            .write_all(format!("{line} HTTP/1.1\r\n{host}{headers}\r\n\r\n").as_bytes())
+            .unwrap();
         stream
     }
 
@@ -105,7 +141,10 @@ impl Gateway {
 
 /// The `Host` header of a root's own origin.
 fn subdomain(root: &str) -> String {
-    format!("Host: {}.ipfs.localhost", root.parse::<ipfs_kit::Cid>().unwrap().into_v1().unwrap())
+    format!(
+        "Host: {}.ipfs.localhost",
+        root.parse::<ipfs_kit::Cid>().unwrap().into_v1().unwrap()
+    )
 }
 
 /// Bytes in which no two chunks are equal.
@@ -121,24 +160,44 @@ impl Answer {
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
         }
 
-        let end = all.windows(4).position(|four| four == b"\r\n\r\n").expect("a response has a head");
-        let (head, mut rest) = (String::from_utf8(all[..end].to_vec()).unwrap(), &all[end + 4..]);
-        let mut answer = Answer { status: head[9..12].parse().unwrap(), head, body: Vec::new(), is_complete: false };
+        let end = all
+            .windows(4)
+            .position(|four| four == b"\r\n\r\n")
+            .expect("a response has a head");
+        let (head, mut rest) = (
+            String::from_utf8(all[..end].to_vec()).unwrap(),
+            &all[end + 4..],
+        );
+        let mut answer = Answer {
+            status: head[9..12].parse().unwrap(),
+            head,
+            body: Vec::new(),
+            is_complete: false,
+        };
         if answer.header("transfer-encoding").is_empty() {
             let is_complete = answer.header("content-length") == rest.len().to_string();
-            return Answer { body: rest.to_vec(), is_complete, ..answer };
+            return Answer {
+                body: rest.to_vec(),
+                is_complete,
+                ..answer
+            };
         }
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            let size = usize::from_str_radix(str::from_utf8(&rest[..end]).unwrap().trim(), 16).unwrap();
+            let size =
+                usize::from_str_radix(str::from_utf8(&rest[..end]).unwrap().trim(), 16).unwrap();
             answer.body.extend(rest[end + 1..].iter().take(size));
-            (answer.is_complete, rest) = (size == 0, rest.get(end + size + 3..).unwrap_or_default());
+            (answer.is_complete, rest) =
+                (size == 0, rest.get(end + size + 3..).unwrap_or_default());
         }
         answer
     }
 
     /// Empty when it is missing.
     fn header(&self, name: &str) -> &str {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
+        self.head
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+            .unwrap_or_default()
     }
 
     fn text(&self) -> &str {
@@ -147,7 +206,14 @@ impl Answer {
 
     #[track_caller]
     fn expect(&self, status: u16, part: &str) {
-        let all = format!("{}\r\n\r\n{}", self.head, String::from_utf8_lossy(&self.body));
-        assert!(self.status == status && all.contains(part), "expected {status} with {part:?}, got {all:.6000}");
+        let all = format!(
+            "{}\r\n\r\n{}",
+            self.head,
+            String::from_utf8_lossy(&self.body)
+        );
+        assert!(
+            self.status == status && all.contains(part),
+            "expected {status} with {part:?}, got {all:.6000}"
+        );
     }
 }

@@ -7,12 +7,29 @@ use crate::common::{Daemon, Start, eventually, http};
 
 #[test]
 fn only_a_chosen_port_has_to_be_free() {
-    let Gateway { daemon, address, folder } = Gateway::start("");
-    let with = |address| Start { extra: vec!["--gateway", address], ..Start::default() };
-    let failure = Daemon::try_start(&folder.path().join("taken"), &with(&address)).err().unwrap();
-    assert!(failure.contains(&format!("the gateway cannot listen on {address}")), "{failure}");
-    let defaults = ["one", "two"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
-    assert!(defaults.iter().any(|daemon| !daemon.repo.join("gateway").exists()));
+    let Gateway {
+        daemon,
+        address,
+        folder,
+    } = Gateway::start("");
+    let with = |address| Start {
+        extra: vec!["--gateway", address],
+        ..Start::default()
+    };
+    let failure = Daemon::try_start(&folder.path().join("taken"), &with(&address))
+        .err()
+        .unwrap();
+    assert!(
+        failure.contains(&format!("the gateway cannot listen on {address}")),
+        "{failure}"
+    );
+    let defaults =
+        ["one", "two"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
+    assert!(
+        defaults
+            .iter()
+            .any(|daemon| !daemon.repo.join("gateway").exists())
+    );
 
     let off = Daemon::start(&daemon.kill(), &with("off"));
     assert!(!off.repo.join("gateway").exists());
@@ -23,34 +40,63 @@ fn only_a_chosen_port_has_to_be_free() {
 #[test]
 fn only_known_hosts_are_served_and_never_the_api() {
     let gateway = Gateway::start("hosts: [files.test]");
-    gateway.get("/ipfs/bafkqaaa", &["Host: files.test"]).expect(200, "access-control-allow-origin: *");
+    gateway
+        .get("/ipfs/bafkqaaa", &["Host: files.test"])
+        .expect(200, "access-control-allow-origin: *");
     gateway.get("/", &[]).expect(200, "/ipfs/CID");
-    gateway.get("/ipfs/bafkqaaa", &["Host: other.test"]).expect(421, "gateway.hosts");
+    gateway
+        .get("/ipfs/bafkqaaa", &["Host: other.test"])
+        .expect(421, "gateway.hosts");
     Answer::read(gateway.send("POST /api/v0/id", &[])).expect(405, "allow: GET");
     assert_eq!(
-        (gateway.get("/metrics", &[]).status, http(&gateway.daemon, "GET /ipfs/bafkqaaa", &[], "").0),
+        (
+            gateway.get("/metrics", &[]).status,
+            http(&gateway.daemon, "GET /ipfs/bafkqaaa", &[], "").0
+        ),
         (404, 404)
     );
     let metrics = http(&gateway.daemon, "GET /metrics", &[], "").2;
-    assert!(metrics.contains("\nipfs_kit_gateway_responses_total{status=\"421\"} 1"), "{metrics}");
+    assert!(
+        metrics.contains("\nipfs_kit_gateway_responses_total{status=\"421\"} 1"),
+        "{metrics}"
+    );
 }
 
 #[test]
 fn content_of_peers_is_fetched_unless_only_local_content_is_served() {
-    let (local, all, data) = (Gateway::start("serve: local"), Gateway::start(""), counting(300_000));
+    let (local, all, data) = (
+        Gateway::start("serve: local"),
+        Gateway::start(""),
+        counting(300_000),
+    );
     all.run(&["swarm", "connect", &local.daemon.address()]);
-    let root = local.add(&[("a", &data[..]), ("in/b", &data[1..])], &["--chunker=size-1000"]);
-    all.get(&format!("/ipfs/{root}/a"), &["Cache-Control: only-if-cached"]).expect(412, "not stored");
+    let root = local.add(
+        &[("a", &data[..]), ("in/b", &data[1..])],
+        &["--chunker=size-1000"],
+    );
+    all.get(
+        &format!("/ipfs/{root}/a"),
+        &["Cache-Control: only-if-cached"],
+    )
+    .expect(412, "not stored");
     assert!(all.ipfs(&root, "/a").body == data);
     assert!(all.ipfs(&root, "?format=car").body == local.ipfs(&root, "?format=car").body);
-    local.ipfs(&all.add(&[("c", "other")], &[]), "/c").expect(404, "the network was not asked");
+    local
+        .ipfs(&all.add(&[("c", "other")], &[]), "/c")
+        .expect(404, "the network was not asked");
 }
 
 #[test]
 fn a_timeout_says_what_was_tried() {
     let answer = Gateway::start("timeout: 1s").ipfs(MISSING, "");
-    answer.expect(504, &format!("{MISSING} was not found locally; asked 0 connected peers"));
-    assert_eq!((answer.header("cache-control"), answer.header("retry-after")), ("no-store", "10"));
+    answer.expect(
+        504,
+        &format!("{MISSING} was not found locally; asked 0 connected peers"),
+    );
+    assert_eq!(
+        (answer.header("cache-control"), answer.header("retry-after")),
+        ("no-store", "10")
+    );
 }
 
 #[test]
@@ -58,17 +104,31 @@ fn a_cluster_gateway_serves_its_pins_and_their_blocks_only() {
     let gateway = Gateway::start("serve: cluster");
     let [root, other] = ["pinned", "stored"].map(|text| gateway.add(&[("a", text)], &[]));
     let file = gateway.cid_of(&root, "a");
-    assert_eq!((gateway.ipfs(&root, "/a").status, gateway.ipfs("bafkqaaa", "").status), (503, 200));
+    assert_eq!(
+        (
+            gateway.ipfs(&root, "/a").status,
+            gateway.ipfs("bafkqaaa", "").status
+        ),
+        (503, 200)
+    );
     gateway.run(&["cluster", "init"]);
     gateway.run(&["cluster", "pin", "add", &root]);
-    gateway.get("/a", &[&subdomain(&root)]).expect(200, "pinned");
+    gateway
+        .get("/a", &[&subdomain(&root)])
+        .expect(200, "pinned");
     for refused in [&other, MISSING, "bafkqabtimvwgy3yk"] {
         gateway.ipfs(refused, "").expect(404, "not among the pins");
     }
-    assert_eq!([&root, &file].map(|cid| gateway.ipfs(cid, "?format=raw").status), [200, 200]);
+    assert_eq!(
+        [&root, &file].map(|cid| gateway.ipfs(cid, "?format=raw").status),
+        [200, 200]
+    );
     gateway.run(&["cluster", "pin", "rm", &root]);
     eventually("the pin is gone", || {
-        [&file, &root].iter().all(|cid| gateway.ipfs(cid, "").status == 404).then_some(())
+        [&file, &root]
+            .iter()
+            .all(|cid| gateway.ipfs(cid, "").status == 404)
+            .then_some(())
     });
 }
 
@@ -81,29 +141,72 @@ fn what_only_jobs_hold_is_not_served_as_a_cluster_pin() {
     gateway.ipfs(&input, "/a").expect(404, "not among the pins");
 
     // More holds of jobs than the leader lists for one root.
-    for (first, second) in ('a'..='j').flat_map(|first| ('a'..='j').map(move |second| (first, second))) {
-        gateway.run(&["cluster", "pin", "add", &input, "--owner", &format!("job:{first}{second:a<15}")]);
+    for (first, second) in
+        ('a'..='j').flat_map(|first| ('a'..='j').map(move |second| (first, second)))
+    {
+        gateway.run(&[
+            "cluster",
+            "pin",
+            "add",
+            &input,
+            "--owner",
+            &format!("job:{first}{second:a<15}"),
+        ]);
     }
     gateway.run(&["cluster", "pin", "add", &input, "--owner", "web"]);
-    eventually("a user's pin is served", || (gateway.ipfs(&input, "/a").status == 200).then_some(()));
+    eventually("a user's pin is served", || {
+        (gateway.ipfs(&input, "/a").status == 200).then_some(())
+    });
 }
 
 #[test]
 fn denied_content_is_gone_in_every_form() {
     let gateway = Gateway::start("");
-    let files =
-        [("ok", "fine"), ("a/index.html", "secret 1"), ("b/path", "secret 2"), ("_redirects", "/r /b/path 200")];
+    let files = [
+        ("ok", "fine"),
+        ("a/index.html", "secret 1"),
+        ("b/path", "secret 2"),
+        ("_redirects", "/r /b/path 200"),
+    ];
     let root = gateway.add(&files, &[]);
-    let (block, lists) = (gateway.cid_of(&root, "a/index.html"), gateway.daemon.repo.join("denylists"));
+    let (block, lists) = (
+        gateway.cid_of(&root, "a/index.html"),
+        gateway.daemon.repo.join("denylists"),
+    );
     fs::create_dir_all(&lists).unwrap();
-    fs::write(lists.join("own.deny"), format!("/ipfs/{root}/b/path\n/ipns/bad.test\n/ipfs/{block}\n")).unwrap();
-    eventually("the list is read", || (gateway.ipfs(&block, "").status == 410).then_some(()));
-    for path in ["/a/", "/a/index.html?format=raw", "/b/path", "//b/%70ath/", "/b/path?format=car", "/r"] {
-        assert_eq!(gateway.get(path, &[&subdomain(&root)]).status, 410, "{path}");
+    fs::write(
+        lists.join("own.deny"),
+        format!("/ipfs/{root}/b/path\n/ipns/bad.test\n/ipfs/{block}\n"),
+    )
+    .unwrap();
+    eventually("the list is read", || {
+        (gateway.ipfs(&block, "").status == 410).then_some(())
+    });
+    for path in [
+        "/a/",
+        "/a/index.html?format=raw",
+        "/b/path",
+        "//b/%70ath/",
+        "/b/path?format=car",
+        "/r",
+    ] {
+        assert_eq!(
+            gateway.get(path, &[&subdomain(&root)]).status,
+            410,
+            "{path}"
+        );
     }
-    for rest in ["/a?format=car", "/a?format=tar", "/b?format=tar", "/b?format=car"] {
+    for rest in [
+        "/a?format=car",
+        "/a?format=tar",
+        "/b?format=tar",
+        "/b?format=car",
+    ] {
         let answer = gateway.ipfs(&root, rest);
-        assert!(!answer.is_complete && !String::from_utf8_lossy(&answer.body).contains("secret"), "{rest}");
+        assert!(
+            !answer.is_complete && !String::from_utf8_lossy(&answer.body).contains("secret"),
+            "{rest}"
+        );
     }
     assert_eq!(gateway.get("/ipns/bad.test", &[]).status, 410);
     gateway.ipfs(&root, "/ok").expect(200, "fine");
@@ -111,13 +214,19 @@ fn denied_content_is_gone_in_every_form() {
 
 #[test]
 fn a_local_gateway_serves_no_content_from_the_url() {
-    let gateway = Gateway::with_env("serve: local", &[("IPFS_NS_MAP", &format!("site.example.org:{ONE}"))]);
+    let gateway = Gateway::with_env(
+        "serve: local",
+        &[("IPFS_NS_MAP", &format!("site.example.org:{ONE}"))],
+    );
     for path in [ONE, &format!("{ONE}?format=raw"), "/ipns/site.example.org"] {
         gateway.get(path, &[]).expect(404, "not stored");
     }
     assert_eq!(gateway.ipfs("bafkqaaa", "").status, 200);
 
-    let root = gateway.add(&[("small", "inlined"), ("large", &"x".repeat(100))], &["--inline"]);
+    let root = gateway.add(
+        &[("small", "inlined"), ("large", &"x".repeat(100))],
+        &["--inline"],
+    );
     gateway.ipfs(&root, "/small").expect(200, "inlined");
     gateway.run(&["pin", "add", ONE]);
     gateway.get(ONE, &[]).expect(200, "\r\n\r\none");

@@ -6,16 +6,28 @@ use crate::common::{Daemon, Start, eventually, http};
 fn private(settings: &str) -> (Gateway, String) {
     let gateway = Gateway::start(settings);
     gateway.run(&["cluster", "init", "--private"]);
-    let root = gateway.add(&[("open/a.txt", "shared"), ("open/sub/b.txt", "below"), ("secret.txt", "secret")], &[]);
+    let root = gateway.add(
+        &[
+            ("open/a.txt", "shared"),
+            ("open/sub/b.txt", "below"),
+            ("secret.txt", "secret"),
+        ],
+        &[],
+    );
     (gateway, root)
 }
 
 fn share(daemon: &Daemon, path: &str, ttl: &str) -> String {
-    daemon.json(&["share", path, "--ttl", ttl])["path"].as_str().unwrap().to_owned()
+    daemon.json(&["share", path, "--ttl", ttl])["path"]
+        .as_str()
+        .unwrap()
+        .to_owned()
 }
 
 fn bearer(gateway: &Gateway, scope: &str) -> String {
-    let created = gateway.daemon.json(&["auth", "create", scope, "--scope", scope]);
+    let created = gateway
+        .daemon
+        .json(&["auth", "create", scope, "--scope", scope]);
     format!("Bearer {}", created["token"].as_str().unwrap())
 }
 
@@ -23,7 +35,11 @@ fn bearer(gateway: &Gateway, scope: &str) -> String {
 fn only_a_token_that_may_read_opens_a_private_gateway() {
     let (gateway, root) = private("routing: true");
     let file = format!("/ipfs/{root}/secret.txt");
-    for path in [&file, &format!("/ipfs/{MISSING}"), &format!("/routing/v1/providers/{root}")] {
+    for path in [
+        &file,
+        &format!("/ipfs/{MISSING}"),
+        &format!("/routing/v1/providers/{root}"),
+    ] {
         assert_eq!(gateway.get(path, &[]).status, 401, "{path}");
     }
     assert_eq!(gateway.get("/", &[&subdomain(&root)]).status, 401);
@@ -37,8 +53,14 @@ fn only_a_token_that_may_read_opens_a_private_gateway() {
     assert_eq!(with(&reader).header("cache-control"), "private, no-cache");
 
     let long_link = format!(r#"{{"path": "{root}", "ttl_seconds": 7200}}"#);
-    let headers = [("Authorization", &*reader), ("Content-Type", "application/json")];
-    assert_eq!(http(&gateway.daemon, "POST /api/v2/share", &headers, long_link).0, 403);
+    let headers = [
+        ("Authorization", &*reader),
+        ("Content-Type", "application/json"),
+    ];
+    assert_eq!(
+        http(&gateway.daemon, "POST /api/v2/share", &headers, long_link).0,
+        403
+    );
 
     gateway.run(&["auth", "revoke", "read"]);
     assert_eq!(with(&reader).status, 401);
@@ -53,8 +75,15 @@ fn a_link_opens_one_folder_until_it_expires() {
     assert_eq!(get("/sub/b.txt").body, b"below");
     assert_eq!(get("/sub").header("location"), format!("{link}/sub/"));
     let listing = String::from_utf8(get("/").body).unwrap();
-    assert!(listing.contains(&format!("href=\"{link}/a.txt\"")) && !listing.contains(&root), "{listing}");
-    for escape in ["/../secret.txt", "/%2e%2e/secret.txt", &format!("/../../ipfs/{root}/secret.txt")] {
+    assert!(
+        listing.contains(&format!("href=\"{link}/a.txt\"")) && !listing.contains(&root),
+        "{listing}"
+    );
+    for escape in [
+        "/../secret.txt",
+        "/%2e%2e/secret.txt",
+        &format!("/../../ipfs/{root}/secret.txt"),
+    ] {
         assert_ne!(get(escape).status, 200, "{escape}");
     }
     assert_eq!(gateway.get(&link, &["Service-Worker: script"]).status, 400);
@@ -62,34 +91,62 @@ fn a_link_opens_one_folder_until_it_expires() {
     // In the root, the expiry, the key and the signature.
     for at in [30, 72, 110, 190] {
         let mut altered = link.clone();
-        altered.replace_range(at..=at, if link.as_bytes()[at] == b'A' { "B" } else { "A" });
-        assert_eq!(gateway.get(&format!("{altered}/a.txt"), &[]).status, 403, "{at}");
+        altered.replace_range(
+            at..=at,
+            if link.as_bytes()[at] == b'A' {
+                "B"
+            } else {
+                "A"
+            },
+        );
+        assert_eq!(
+            gateway.get(&format!("{altered}/a.txt"), &[]).status,
+            403,
+            "{at}"
+        );
     }
 
     let brief = share(&gateway.daemon, &root, "1s");
-    let refusal = eventually("the link expires", || Some(gateway.get(&brief, &[])).filter(|got| got.status == 403));
+    let refusal = eventually("the link expires", || {
+        Some(gateway.get(&brief, &[])).filter(|got| got.status == 403)
+    });
     assert!(String::from_utf8(refusal.body).unwrap().contains("expired"));
 }
 
 #[test]
 fn a_members_links_end_with_its_membership() {
     let (gateway, root) = private("");
-    let token = gateway.daemon.json(&["cluster", "token", "create", "--role", "leecher"]);
+    let token = gateway
+        .daemon
+        .json(&["cluster", "token", "create", "--role", "leecher"]);
     let address = gateway.daemon.address();
-    let start = Start { join: Some((&address, token["token"].as_str().unwrap(), "leecher")), ..Start::default() };
+    let start = Start {
+        join: Some((&address, token["token"].as_str().unwrap(), "leecher")),
+        ..Start::default()
+    };
     let member = Daemon::start(&gateway.folder.path().join("member"), &start);
 
     let link = share(&member, &format!("{root}/secret.txt"), "1d");
     assert_eq!(gateway.get(&link, &[]).body, b"secret");
 
     member.ok(&["cluster", "leave"]);
-    eventually("the link is refused", || (gateway.get(&link, &[]).status == 403).then_some(()));
+    eventually("the link is refused", || {
+        (gateway.get(&link, &[]).status == 403).then_some(())
+    });
 }
 
 #[test]
 fn public_content_gets_no_link_that_seems_to_expire() {
     let gateway = Gateway::start("");
     let root = gateway.add(&[("a.txt", "public")], &[]);
-    assert!(gateway.daemon.fails(&["share", &root, "--ttl", "1d"]).contains("public"));
-    assert_eq!(gateway.run(&["share", &root]), format!("http://{}/ipfs/{root}", gateway.address));
+    assert!(
+        gateway
+            .daemon
+            .fails(&["share", &root, "--ttl", "1d"])
+            .contains("public")
+    );
+    assert_eq!(
+        gateway.run(&["share", &root]),
+        format!("http://{}/ipfs/{root}", gateway.address)
+    );
 }

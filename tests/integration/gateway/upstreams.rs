@@ -41,13 +41,20 @@ fn proxy(origin: &Gateway, decide: impl Fn(&str) -> Action + Send + Sync + 'stat
 fn relay(mut client: TcpStream, origin: &str, decide: impl Fn(&str) -> Action) -> io::Result<()> {
     let lines = BufReader::new(&client).lines().map_while(Result::ok);
     let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
-    let Some(request) = head.first() else { return Ok(()) };
+    let Some(request) = head.first() else {
+        return Ok(());
+    };
 
     match decide(request) {
         Action::Silence => io::copy(&mut client, &mut io::sink()).map(drop),
         Action::Answer(status) => {
-            let headers = "Content-Type: application/json\r\nContent-Length: 2\r\nConnection: close";
-            let body = if request.starts_with("HEAD") { "" } else { "{}" };
+            let headers =
+                "Content-Type: application/json\r\nContent-Length: 2\r\nConnection: close";
+            let body = if request.starts_with("HEAD") {
+                ""
+            } else {
+                "{}"
+            };
             client.write_all(format!("HTTP/1.1 {status} -\r\n{headers}\r\n\r\n{body}").as_bytes())
         }
         Action::Forward => {
@@ -59,7 +66,9 @@ fn relay(mut client: TcpStream, origin: &str, decide: impl Fn(&str) -> Action) -
 }
 
 fn has_failing_source(client: &Gateway) -> bool {
-    client.run(&["peers", "--scores"]).contains("failures in a row")
+    client
+        .run(&["peers", "--scores"])
+        .contains("failures in a row")
 }
 
 #[test]
@@ -73,14 +82,19 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
         let log = admitted.clone();
         let running = AtomicUsize::new(0);
         let url = proxy(&origin, move |request| {
-            if running.fetch_update(SeqCst, SeqCst, |count| (count < 3).then_some(count + 1)).is_err() {
+            if running
+                .fetch_update(SeqCst, SeqCst, |count| (count < 3).then_some(count + 1))
+                .is_err()
+            {
                 return Action::Answer(status);
             }
 
             // Refusals overtake the blocks.
             #[allow(clippy::disallowed_methods, reason = "this server is slow on purpose")]
             thread::sleep(Duration::from_millis(50));
-            log.lock().unwrap().extend(request.strip_prefix("GET").map(str::to_owned));
+            log.lock()
+                .unwrap()
+                .extend(request.strip_prefix("GET").map(str::to_owned));
             running.fetch_sub(1, SeqCst);
             Action::Forward
         });
@@ -95,10 +109,15 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
 #[test]
 fn a_gateway_that_admits_nothing_counts_as_failing() {
     let origin = Gateway::start("");
-    let client = Gateway::with_env("timeout: 10m", &[(GATEWAYS, &proxy(&origin, |_| Action::Answer(503)))]);
+    let client = Gateway::with_env(
+        "timeout: 10m",
+        &[(GATEWAYS, &proxy(&origin, |_| Action::Answer(503)))],
+    );
 
     let _waiting = client.send(&format!("GET /ipfs/{MISSING}"), &[]);
-    eventually("its backoff begins", || has_failing_source(&client).then_some(()));
+    eventually("its backoff begins", || {
+        has_failing_source(&client).then_some(())
+    });
 }
 
 #[test]
@@ -107,13 +126,20 @@ fn a_502_or_a_redirect_concerns_one_block() {
     let root = origin.add(&[("a", "present")], &[]);
 
     for status in [502, 302] {
-        let url = proxy(
-            &origin,
-            move |request| if request.contains(MISSING) { Action::Answer(status) } else { Action::Forward },
-        );
+        let url = proxy(&origin, move |request| {
+            if request.contains(MISSING) {
+                Action::Answer(status)
+            } else {
+                Action::Forward
+            }
+        });
         let client = Gateway::with_env("timeout: 1s", &[(GATEWAYS, &url)]);
         eventually("the error names the status", || {
-            client.ipfs(MISSING, "").text().contains(&format!("it answers {status}")).then_some(())
+            client
+                .ipfs(MISSING, "")
+                .text()
+                .contains(&format!("it answers {status}"))
+                .then_some(())
         });
 
         assert!(!has_failing_source(&client));
@@ -127,13 +153,22 @@ fn a_notice_in_place_of_a_block_leads_to_no_ban() {
     let root = origin.add(&[("a", "present")], &[]);
     let is_first = AtomicBool::new(true);
     let url = proxy(&origin, move |request| {
-        let is_notice = request.contains("bafkqaaa") || request.starts_with("GET") && is_first.swap(false, SeqCst);
-        if is_notice { Action::Answer(200) } else { Action::Forward }
+        let is_notice = request.contains("bafkqaaa")
+            || request.starts_with("GET") && is_first.swap(false, SeqCst);
+        if is_notice {
+            Action::Answer(200)
+        } else {
+            Action::Forward
+        }
     });
 
     let client = Gateway::with_env("", &[(GATEWAYS, &url)]);
     client.ipfs(&root, "/a").expect(200, "present");
-    assert!(client.run(&["doctor"]).contains("fails: its answer is no block"));
+    assert!(
+        client
+            .run(&["doctor"])
+            .contains("fails: its answer is no block")
+    );
 }
 
 #[test]
@@ -146,12 +181,16 @@ fn the_key_in_a_url_is_sent_but_never_shown() {
         Action::Answer(401)
     });
     let url = format!("{host}/s3cr3t");
-    let client = Gateway::with_env("timeout: 1s", &[(GATEWAYS, &url), (ROUTERS, &url), ("IPFS_KIT_LOG", "debug")]);
+    let client = Gateway::with_env(
+        "timeout: 1s",
+        &[(GATEWAYS, &url), (ROUTERS, &url), ("IPFS_KIT_LOG", "debug")],
+    );
 
     let mut shown = eventually("both are asked", || {
         let error = client.ipfs(MISSING, "").text().to_owned();
         let requests = requests.lock().unwrap();
-        (requests.contains("/s3cr3t/ipfs/") && requests.contains("/s3cr3t/routing/")).then_some(error)
+        (requests.contains("/s3cr3t/ipfs/") && requests.contains("/s3cr3t/routing/"))
+            .then_some(error)
     });
     for command in [&["doctor"][..], &["peers", "--scores"]] {
         shown += &client.run(command);
@@ -175,7 +214,10 @@ fn the_key_in_a_url_is_sent_but_never_shown() {
     shown += &config(&url.replace("http://", ""));
 
     shown += &client.daemon.stop_for_log();
-    assert!(shown.contains("a router failed") && !shown.contains("s3cr3t"), "{shown}");
+    assert!(
+        shown.contains("a router failed") && !shown.contains("s3cr3t"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -190,7 +232,11 @@ fn a_silent_router_is_left_out_after_one_wait() {
     let answers = is_back.clone();
     let url = proxy(&author, move |_| {
         counted.fetch_add(1, SeqCst);
-        if answers.load(SeqCst) { Action::Forward } else { Action::Silence }
+        if answers.load(SeqCst) {
+            Action::Forward
+        } else {
+            Action::Silence
+        }
     });
 
     let client = Gateway::with_env("", &[(ROUTERS, &url)]);
@@ -199,7 +245,9 @@ fn a_silent_router_is_left_out_after_one_wait() {
 
     let before = requests.load(SeqCst);
     client.run(&["name", "publish", ONE]);
-    client.get(&format!("/ipns/{name}"), &[]).expect(200, "\r\n\r\none");
+    client
+        .get(&format!("/ipns/{name}"), &[])
+        .expect(200, "\r\n\r\none");
     assert_eq!(requests.load(SeqCst), before);
 
     is_back.store(true, SeqCst);
@@ -214,24 +262,34 @@ fn a_router_that_searches_is_not_failing_and_delays_no_stored_record() {
     let author = Gateway::start("");
     let name = author.run(&["name", "publish", "-Q", ONE]);
     let record = author.file(author.daemon.ok(&["name", "get", &name]));
-    let url =
-        proxy(
-            &author,
-            |request| if request.starts_with("GET /routing/v1/ipns") { Action::Silence } else { Action::Answer(400) },
-        );
+    let url = proxy(&author, |request| {
+        if request.starts_with("GET /routing/v1/ipns") {
+            Action::Silence
+        } else {
+            Action::Answer(400)
+        }
+    });
 
     let client = Gateway::with_env("timeout: 20s", &[(ROUTERS, &url), ("IPFS_KIT_LOG", "info")]);
     client.run(&["name", "put", &name, &record]);
-    client.get(&format!("/ipns/{name}"), &[]).expect(200, "\r\n\r\none");
+    client
+        .get(&format!("/ipns/{name}"), &[])
+        .expect(200, "\r\n\r\none");
     assert!(!client.daemon.stop_for_log().contains("it does not answer"));
 }
 
 #[test]
 fn only_if_cached_asks_no_router_for_a_record() {
     let author = Gateway::start("");
-    let path = format!("/ipns/{}?format=ipns-record", author.run(&["name", "publish", "-Q", ONE]));
+    let path = format!(
+        "/ipns/{}?format=ipns-record",
+        author.run(&["name", "publish", "-Q", ONE])
+    );
     let client = Gateway::with_env("", &[(ROUTERS, &format!("http://{}", author.address))]);
 
     let cached = || client.get(&path, &["Cache-Control: only-if-cached"]).status;
-    assert_eq!([cached(), client.get(&path, &[]).status, cached()], [412, 200, 200]);
+    assert_eq!(
+        [cached(), client.get(&path, &[]).status, cached()],
+        [412, 200, 200]
+    );
 }

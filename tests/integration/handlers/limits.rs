@@ -27,7 +27,8 @@ fn order(code: &str) -> Value {
 
 fn limited() -> Option<Site> {
     let table = json!({"command": [PYTHON, "DIR/script"], "memory": "64MiB", "disk": "8MiB", "processes": 8});
-    (has_sandbox() && has_python()).then(|| Site::alone(&json!({"handlers": {"script": table}}), SCRIPT))
+    (has_sandbox() && has_python())
+        .then(|| Site::alone(&json!({"handlers": {"script": table}}), SCRIPT))
 }
 
 #[test]
@@ -39,11 +40,20 @@ fn limits_count_unlinked_files_memory_files_and_threads() {
     let closed = "for n in range(8): os.close(fill(os.open(f'/dev/shm/{n}', os.O_RDWR | os.O_CREAT | os.O_EXCL), 10))";
 
     for (code, why) in [
-        ("file = tempfile.TemporaryFile(); fill(file.fileno(), 12)", "more than 8 MiB of files"),
+        (
+            "file = tempfile.TemporaryFile(); fill(file.fileno(), 12)",
+            "more than 8 MiB of files",
+        ),
         (mapped, "more than 8 MiB of files"),
-        ("fill(os.memfd_create('a'), 80)", "more than 64 MiB of memory"),
+        (
+            "fill(os.memfd_create('a'), 80)",
+            "more than 64 MiB of memory",
+        ),
         (closed, "more than 64 MiB of memory"),
-        ("for _ in range(9): threading.Timer(30, int).start()", "more than 8 processes and threads"),
+        (
+            "for _ in range(9): threading.Timer(30, int).start()",
+            "more than 8 processes and threads",
+        ),
     ] {
         assert_fails(&site.run(order(&format!("{code}\ntime.sleep(30)"))), why);
     }
@@ -74,16 +84,28 @@ fn the_largest_attempt_ends_before_the_cgroup_is_full() {
     fs::write(group.join("memory.oom.group"), "1").unwrap();
 
     let table = json!({"command": [PYTHON, "DIR/script"], "write": ["DIR/marks"]});
-    let site = Site::alone(&json!({"parallel": 8, "handlers": {"script": table}}), SCRIPT);
+    let site = Site::alone(
+        &json!({"parallel": 8, "handlers": {"script": table}}),
+        SCRIPT,
+    );
     fs::create_dir(site.path("marks")).unwrap();
-    fs::write(group.join("cgroup.procs"), site.daemon.child.id().to_string()).unwrap();
+    fs::write(
+        group.join("cgroup.procs"),
+        site.daemon.child.id().to_string(),
+    )
+    .unwrap();
     site.daemon.json(&["cluster", "init"]);
 
-    let modest = site.submit(order("kept = b'a' * (20 << 20); mark('runs').touch(); wait_for('end')"));
+    let modest = site.submit(order(
+        "kept = b'a' * (20 << 20); mark('runs').touch(); wait_for('end')",
+    ));
     site.appears("marks/runs");
 
     // Each is within tasks.memory.
-    for code in ["kept = b'a' * (900 << 20)", "fill(os.memfd_create('a'), 900)"] {
+    for code in [
+        "kept = b'a' * (900 << 20)",
+        "fill(os.memfd_create('a'), 900)",
+    ] {
         assert_fails(&site.run(order(code)), "its cgroup's limit of 400 MiB");
     }
 
@@ -98,7 +120,10 @@ fn the_largest_attempt_ends_before_the_cgroup_is_full() {
     site.write("marks/end", "");
     for (task, attempts) in [(modest, 1), (first, 2)] {
         let task = site.ended(&task);
-        assert!(task["state"] == "completed" && task["attempts"] == attempts, "{task}");
+        assert!(
+            task["state"] == "completed" && task["attempts"] == attempts,
+            "{task}"
+        );
     }
     let events = fs::read_to_string(group.join("memory.events")).unwrap();
     assert!(events.contains("oom_kill 0"), "{events}");

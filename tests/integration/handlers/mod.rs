@@ -27,15 +27,23 @@ struct Site {
 impl Site {
     fn start(tasks: &Value, script: &str, start: Start) -> Site {
         let folder = tempfile::tempdir().unwrap();
-        let (dir, settings) = (folder.path().to_str().unwrap(), folder.path().join("settings.yaml"));
+        let (dir, settings) = (
+            folder.path().to_str().unwrap(),
+            folder.path().join("settings.yaml"),
+        );
         fs::write(folder.path().join("script"), script.replace("DIR", dir)).unwrap();
         fs::write(
             &settings,
-            json!({"tasks": tasks, "api": {"socket": "DIR/repo/api.sock"}}).to_string().replace("DIR", dir),
+            json!({"tasks": tasks, "api": {"socket": "DIR/repo/api.sock"}})
+                .to_string()
+                .replace("DIR", dir),
         )
         .unwrap();
         let extra = vec!["--config", settings.to_str().unwrap()];
-        Site { daemon: Daemon::start(&folder.path().join("repo"), &Start { extra, ..start }), folder }
+        Site {
+            daemon: Daemon::start(&folder.path().join("repo"), &Start { extra, ..start }),
+            folder,
+        }
     }
 
     fn alone(tasks: &Value, script: &str) -> Site {
@@ -44,7 +52,14 @@ impl Site {
 
     /// Its sandbox uses this version of Landlock at most.
     fn with_landlock(version: &str, tasks: &Value, script: &str) -> Site {
-        Site::start(tasks, script, Start { env: vec![("IPFS_KIT_TEST_LANDLOCK", version)], ..Start::default() })
+        Site::start(
+            tasks,
+            script,
+            Start {
+                env: vec![("IPFS_KIT_TEST_LANDLOCK", version)],
+                ..Start::default()
+            },
+        )
     }
 
     fn master(tasks: &Value, script: &str) -> Site {
@@ -54,12 +69,18 @@ impl Site {
     }
 
     fn admit(&self, role: &str, tasks: &Value, script: &str) -> Site {
-        let (token, address) =
-            (self.daemon.json(&["cluster", "token", "create", "--role", role]), self.daemon.address());
+        let (token, address) = (
+            self.daemon
+                .json(&["cluster", "token", "create", "--role", role]),
+            self.daemon.address(),
+        );
         Site::start(
             tasks,
             script,
-            Start { join: Some((&address, token["token"].as_str().unwrap(), role)), ..Start::default() },
+            Start {
+                join: Some((&address, token["token"].as_str().unwrap(), role)),
+                ..Start::default()
+            },
         )
     }
 
@@ -69,7 +90,11 @@ impl Site {
 
     fn write(&self, name: &str, text: &str) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
-        fs::write(self.path("new"), text.replace("DIR", self.folder.path().to_str().unwrap())).unwrap();
+        fs::write(
+            self.path("new"),
+            text.replace("DIR", self.folder.path().to_str().unwrap()),
+        )
+        .unwrap();
         fs::rename(self.path("new"), self.path(name)).unwrap();
     }
 
@@ -78,11 +103,21 @@ impl Site {
     }
 
     fn add(&self, name: &str) -> String {
-        text(&self.daemon.json(&["add", "-r", self.path(name).to_str().unwrap()])["cid"]).into()
+        text(
+            &self
+                .daemon
+                .json(&["add", "-r", self.path(name).to_str().unwrap()])["cid"],
+        )
+        .into()
     }
 
     fn call(&self, request: &str, body: &str) -> Value {
-        let (status, _, answer) = http(&self.daemon, request, &[("Content-Type", "application/json")], body);
+        let (status, _, answer) = http(
+            &self.daemon,
+            request,
+            &[("Content-Type", "application/json")],
+            body,
+        );
         assert_eq!(status, 200, "{request}: {answer}");
         serde_json::from_str(&answer).unwrap()
     }
@@ -95,7 +130,9 @@ impl Site {
     /// Runs a sent program without the cluster.
     fn send(&self, program: &str) -> Value {
         self.write("sent", program);
-        self.run(json!({"kind": "ipfs-kit.program", "params": {"ipfs-kit.program": self.add("sent")}}))
+        self.run(
+            json!({"kind": "ipfs-kit.program", "params": {"ipfs-kit.program": self.add("sent")}}),
+        )
     }
 
     /// Changes the settings below `tasks`; returns what `doctor` says, which adopts them.
@@ -114,13 +151,19 @@ impl Site {
     }
 
     fn ended(&self, task: &str) -> Value {
-        eventually("the task's end", || Some(self.status(task)).filter(|task| task["outcome_index"].is_u64()))
+        eventually("the task's end", || {
+            Some(self.status(task)).filter(|task| task["outcome_index"].is_u64())
+        })
     }
 
     /// A file of a task's result.
     fn result(&self, task: &Value, file: &str) -> String {
         assert_eq!(task["state"], "completed", "{task}");
-        String::from_utf8(self.daemon.ok(&["cat", &format!("{}/{file}", text(&task["result"]))])).unwrap()
+        String::from_utf8(
+            self.daemon
+                .ok(&["cat", &format!("{}/{file}", text(&task["result"]))]),
+        )
+        .unwrap()
     }
 
     fn doctor(&self) -> String {
@@ -135,7 +178,10 @@ fn text(value: &Value) -> &str {
 
 #[track_caller]
 fn assert_fails(task: &Value, why: &str) {
-    assert!(task["state"] == "failed" && text(&task["error"]).contains(why), "{why}: {task}");
+    assert!(
+        task["state"] == "failed" && text(&task["error"]).contains(why),
+        "{why}: {task}"
+    );
 }
 
 /// Settings that run the script as the kind `script`, without a sandbox.
@@ -152,8 +198,10 @@ fn has_python() -> bool {
 }
 
 fn has_sandbox() -> bool {
-    let has =
-        Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessFs::Execute).is_ok();
+    let has = Ruleset::default()
+        .set_compatibility(CompatLevel::HardRequirement)
+        .handle_access(AccessFs::Execute)
+        .is_ok();
     if !has {
         loudly("SKIPPED: this kernel cannot enforce the sandbox");
     }

@@ -7,7 +7,8 @@ use rustix::{
 
 use super::*;
 
-const TRAPS: &str = "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 1; done";
+const TRAPS: &str =
+    "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 1; done";
 
 fn cancel_after_a_trap(tasks: &Value) {
     let site = Site::master(tasks, TRAPS);
@@ -17,7 +18,15 @@ fn cancel_after_a_trap(tasks: &Value) {
     site.daemon.ok(&["task", "cancel", &task]);
     eventually("the attempt's folder is gone", || {
         let mut folders = fs::read_dir(site.path("repo/scratch")).unwrap();
-        folders.all(|folder| !folder.unwrap().file_name().to_string_lossy().starts_with(&task[..8])).then_some(())
+        folders
+            .all(|folder| {
+                !folder
+                    .unwrap()
+                    .file_name()
+                    .to_string_lossy()
+                    .starts_with(&task[..8])
+            })
+            .then_some(())
     });
     assert!(site.path("marks/saved").exists());
 }
@@ -37,10 +46,15 @@ fn a_sandboxed_program_gets_sigterm_too() {
 
 #[test]
 fn a_program_has_huge_pages_and_dies_first_without_memory() {
-    let site =
-        Site::alone(&plain(1), "(cat /proc/self/oom_score_adj; grep THP_enabled /proc/self/status) >output/seen; :");
+    let site = Site::alone(
+        &plain(1),
+        "(cat /proc/self/oom_score_adj; grep THP_enabled /proc/self/status) >output/seen; :",
+    );
     let own = fs::read_to_string("/proc/self/status").unwrap();
-    let huge = own.lines().find(|line| *line == "THP_enabled:\t1").unwrap_or_default();
+    let huge = own
+        .lines()
+        .find(|line| *line == "THP_enabled:\t1")
+        .unwrap_or_default();
     let seen = site.result(&site.run(json!({"kind": "script"})), "seen");
     assert!(seen.starts_with(&format!("1000\n{huge}")), "{seen}");
 }
@@ -58,9 +72,19 @@ fn a_process_of_another_user_does_not_defeat_the_time_limit() {
         return loudly("SKIPPED: only root can start a process of another user");
     }
     let tasks = json!({"time_limit": "2s", "handlers": ["script=/bin/sh DIR/script"]});
-    let site = Site::alone(&tasks, "echo $$ >DIR/pid; exec setpriv --reuid 65534 sleep 30");
+    let site = Site::alone(
+        &tasks,
+        "echo $$ >DIR/pid; exec setpriv --reuid 65534 sleep 30",
+    );
     let task = site.run(json!({"kind": "script"}));
-    let pid = fs::read_to_string(site.path("pid")).unwrap().trim().parse().unwrap();
-    assert_fails(&task, &format!("more than 2 s; its process {pid} is another user's"));
+    let pid = fs::read_to_string(site.path("pid"))
+        .unwrap()
+        .trim()
+        .parse()
+        .unwrap();
+    assert_fails(
+        &task,
+        &format!("more than 2 s; its process {pid} is another user's"),
+    );
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
 }

@@ -6,7 +6,8 @@ use super::*;
 fn site(landlock: &str, write: &[&str]) -> Option<Site> {
     let table = json!({"command": [PYTHON, "DIR/script"], "write": write});
     let tasks = json!({"parallel": 4, "handlers": {"script": table}});
-    (has_sandbox() && has_python()).then(|| Site::with_landlock(landlock, &tasks, include_str!("programs.py")))
+    (has_sandbox() && has_python())
+        .then(|| Site::with_landlock(landlock, &tasks, include_str!("programs.py")))
 }
 
 fn order(function: &str) -> Value {
@@ -21,7 +22,9 @@ fn assert_passes(site: &Site, function: &str) {
 #[test]
 fn signals_and_pools_work_with_the_oldest_and_the_newest_landlock() {
     for landlock in ["1", "6"] {
-        let Some(site) = site(landlock, &[]) else { return };
+        let Some(site) = site(landlock, &[]) else {
+            return;
+        };
         for function in ["signals", "pools", "shared_memory", "sockets", "touch"] {
             assert_passes(&site, function);
         }
@@ -37,7 +40,9 @@ fn the_oldest_landlock_is_stricter() {
 
 #[test]
 fn attempts_share_no_memory_signals_or_sockets() {
-    let Some(site) = site("2", &["DIR/marks"]) else { return };
+    let Some(site) = site("2", &["DIR/marks"]) else {
+        return;
+    };
     fs::create_dir(site.path("marks")).unwrap();
     site.daemon.json(&["cluster", "init"]);
 
@@ -51,11 +56,17 @@ fn attempts_share_no_memory_signals_or_sockets() {
 #[test]
 fn a_device_works_once_it_is_granted() {
     for landlock in ["2", "6"] {
-        let Some(site) = site(landlock, &["/dev/ptmx"]) else { return };
+        let Some(site) = site(landlock, &["/dev/ptmx"]) else {
+            return;
+        };
         assert_passes(&site, "device");
 
         site.configure(&json!({"handlers": {"script": {"command": [PYTHON, "DIR/script"], "read": ["/dev/ptmx"]}}}));
-        let why = if landlock == "2" { "cannot keep /dev/ptmx read-only" } else { "the sandbox" };
+        let why = if landlock == "2" {
+            "cannot keep /dev/ptmx read-only"
+        } else {
+            "the sandbox"
+        };
         assert_fails(&site.run(order("device")), why);
     }
 }
@@ -64,6 +75,9 @@ fn a_device_works_once_it_is_granted() {
 fn windows_line_ends_are_named_also_after_env() {
     if has_sandbox() {
         let site = Site::alone(&json!({"program_authors": ["self"]}), "");
-        assert_fails(&site.send("#!/usr/bin/env sh\r\ntrue\r\n"), "it has Windows line ends");
+        assert_fails(
+            &site.send("#!/usr/bin/env sh\r\ntrue\r\n"),
+            "it has Windows line ends",
+        );
     }
 }

@@ -7,7 +7,10 @@ const WAITS: &str = "touch DIR/$IPFS_KIT_TASK; until [ -e DIR/end ]; do sleep 0.
 
 #[test]
 fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
-    let site = Site::master(&plain(4), "if grep -q crash params.json; then kill -SEGV $$; fi");
+    let site = Site::master(
+        &plain(4),
+        "if grep -q crash params.json; then kill -SEGV $$; fi",
+    );
     let bad = [(); 8].map(|()| site.submit(json!({"kind": "script", "params": {"crash": ""}})));
     for task in bad {
         let task = eventually("the task fails", || {
@@ -18,7 +21,10 @@ fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
         assert_fails(&task, "SIGSEGV");
         assert_eq!(task["attempts"], 2);
     }
-    assert_eq!(site.ended(&site.submit(json!({"kind": "script"})))["state"], "completed");
+    assert_eq!(
+        site.ended(&site.submit(json!({"kind": "script"})))["state"],
+        "completed"
+    );
 }
 
 #[test]
@@ -26,10 +32,14 @@ fn a_suspension_is_an_alert_until_the_handler_is_repaired() {
     let site = Site::master(&json!({"handlers": ["a=DIR/absent"]}), "");
     let tasks = [(); 6].map(|()| site.submit(json!({"kind": "a"})));
     let alerts = || site.call("GET /api/v1/cluster/alerts", "").to_string();
-    eventually("the alert", || alerts().contains("kind-suspended").then_some(()));
+    eventually("the alert", || {
+        alerts().contains("kind-suspended").then_some(())
+    });
     site.write("settings.yaml", "tasks: {handlers: [a=true]}");
     assert_eq!(site.ended(&tasks[5])["state"], "completed");
-    eventually("its end", || (!alerts().contains("kind-suspended")).then_some(()));
+    eventually("its end", || {
+        (!alerts().contains("kind-suspended")).then_some(())
+    });
 }
 
 /// Checks that the second of two such tasks waits for the first.
@@ -39,9 +49,15 @@ fn one_at_a_time(tasks: &Value, needs: &str, reason: &str) {
     site.appears(&submit());
     let second = submit();
     let status = site.status(&second);
-    assert!(status["state"] == "pending" && text(&status["waiting"]).contains(reason), "{status}");
+    assert!(
+        status["state"] == "pending" && text(&status["waiting"]).contains(reason),
+        "{status}"
+    );
     let row = &site.call("GET /api/v1/tasks?state=pending", "")["tasks"][0];
-    assert!(row["needs"] == json!([needs]) && row["accepted_ms"].is_u64(), "{row}");
+    assert!(
+        row["needs"] == json!([needs]) && row["accepted_ms"].is_u64(),
+        "{row}"
+    );
     site.write("end", "");
     assert_eq!(site.ended(&second)["attempts"], 1);
 }
@@ -55,7 +71,11 @@ fn a_task_reserves_what_it_needs() {
 #[test]
 fn a_handler_runs_no_more_tasks_than_it_has_slots() {
     let table = json!({"command": ["sh", "DIR/script"], "sandbox": false, "slots": 1});
-    one_at_a_time(&json!({"parallel": 8, "handlers": {"script": table}}), "cores", "slots for this kind");
+    one_at_a_time(
+        &json!({"parallel": 8, "handlers": {"script": table}}),
+        "cores",
+        "slots for this kind",
+    );
 }
 
 #[test]
@@ -68,7 +88,9 @@ fn a_master_uses_all_its_slots_until_others_vote() {
     // The others lack the kind.
     let _others = [(); 2].map(|()| site.admit("master", &json!({}), ""));
     site.write("end", "");
-    tasks.iter().for_each(|task| assert_eq!(site.ended(task)["state"], "completed"));
+    tasks
+        .iter()
+        .for_each(|task| assert_eq!(site.ended(task)["state"], "completed"));
 
     eventually("a third task waits for two others", || {
         fs::remove_file(site.path("end")).unwrap();
@@ -81,7 +103,10 @@ fn a_master_uses_all_its_slots_until_others_vote() {
         });
 
         site.write("end", "");
-        running.iter().chain([&third]).for_each(|task| drop(site.ended(task)));
+        running
+            .iter()
+            .chain([&third])
+            .for_each(|task| drop(site.ended(task)));
         waits.then_some(())
     });
 }
@@ -93,9 +118,15 @@ fn a_small_input_moves_to_an_idle_worker_before_a_large_one() {
     holder.write("data", "small");
     let input = holder.add("data");
     holder.appears(&holder.submit(json!({"kind": "script", "input": input})));
-    let large = holder.submit(json!({"kind": "script", "input": input, "params": {"ipfs-kit.bytes": "9000000000"}}));
+    let large = holder.submit(
+        json!({"kind": "script", "input": input, "params": {"ipfs-kit.bytes": "9000000000"}}),
+    );
     let small = holder.submit(json!({"kind": "script", "input": input}));
-    let moved = eventually("a task moves", || [&large, &small].into_iter().find(|task| idle.path(task).exists()));
+    let moved = eventually("a task moves", || {
+        [&large, &small]
+            .into_iter()
+            .find(|task| idle.path(task).exists())
+    });
     assert_eq!(*moved, small);
 }
 
@@ -106,5 +137,7 @@ fn a_task_that_has_fetched_its_input_waits_for_nothing() {
     master.write("data", "elsewhere");
     let task = master.submit(json!({"kind": "script", "input": master.add("data")}));
     worker.appears(&task);
-    eventually("no reason to wait", || master.status(&task)["waiting"].is_null().then_some(()));
+    eventually("no reason to wait", || {
+        master.status(&task)["waiting"].is_null().then_some(())
+    });
 }

@@ -18,16 +18,34 @@ fn settings(interpreter: &str) -> Value {
 /// Runs the script for each of 24 files, in 8 chunks; returns what each run has printed.
 fn run_chunks(site: &Site) -> Vec<String> {
     let names: Vec<_> = (0..24).map(|number| format!("{number:02}")).collect();
-    names.iter().for_each(|name| site.write(&format!("in/{name}"), name));
+    names
+        .iter()
+        .for_each(|name| site.write(&format!("in/{name}"), name));
 
     let out = site.path("out");
     let over = site.add("in");
-    site.daemon.ok(&["job", "run", "script", "--each", "--chunk=3", "--over", &over, "-o", out.to_str().unwrap()]);
-    names.iter().map(|name| fs::read_to_string(out.join(name)).unwrap()).collect()
+    site.daemon.ok(&[
+        "job",
+        "run",
+        "script",
+        "--each",
+        "--chunk=3",
+        "--over",
+        &over,
+        "-o",
+        out.to_str().unwrap(),
+    ]);
+    names
+        .iter()
+        .map(|name| fs::read_to_string(out.join(name)).unwrap())
+        .collect()
 }
 
 fn column(lines: &[String], index: usize) -> HashSet<i32> {
-    lines.iter().map(|line| line.split_whitespace().nth(index).unwrap().parse().unwrap()).collect()
+    lines
+        .iter()
+        .map(|line| line.split_whitespace().nth(index).unwrap().parse().unwrap())
+        .collect()
 }
 
 #[test]
@@ -39,10 +57,15 @@ fn our_binary_starts_once_for_a_chunk_and_an_idle_supervisor_ends() {
     let lines = run_chunks(&site);
     let [launchers, supervisors, threads] = [0, 1, 2].map(|index| column(&lines, index));
     assert_eq!((launchers.len(), supervisors.len()), (8, 1), "{lines:?}");
-    assert!(threads.iter().all(|count| *count < 8), "threads of earlier attempts are left: {lines:?}");
+    assert!(
+        threads.iter().all(|count| *count < 8),
+        "threads of earlier attempts are left: {lines:?}"
+    );
 
     let exists = |id: &i32| fs::exists(format!("/proc/{id}")).unwrap();
-    eventually("the supervisor ends", || (!supervisors.iter().any(exists)).then_some(()));
+    eventually("the supervisor ends", || {
+        (!supervisors.iter().any(exists)).then_some(())
+    });
 }
 
 #[test]
@@ -53,7 +76,9 @@ fn a_supervisor_that_is_killed_while_idle_costs_no_attempt() {
 
     // On a slow machine it has expired already.
     let _ = kill_process(Pid::from_raw(first.parse().unwrap()).unwrap(), Signal::KILL);
-    let is_dead = || fs::read_to_string(format!("/proc/{first}/stat")).map_or(true, |stat| stat.contains(") Z "));
+    let is_dead = || {
+        fs::read_to_string(format!("/proc/{first}/stat")).map_or(true, |stat| stat.contains(") Z "))
+    };
     eventually("its end", || is_dead().then_some(()));
     assert_ne!(supervisor(), first);
 }

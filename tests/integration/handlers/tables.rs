@@ -7,13 +7,25 @@ use crate::common::binary;
 fn handlers_change_without_a_restart_and_survive_a_wrong_file() {
     let site = Site::master(&plain(2), r#"echo "$1, $WORD" >output/said"#);
     assert!(site.doctor().contains("'script' runs without a sandbox"));
-    let table = "command: [sh, DIR/script, two words]\n      env: {WORD: new}\n      sandbox: false";
-    site.write("settings.yaml", &format!("tasks:\n  handlers:\n    say:\n      {table}\n"));
+    let table =
+        "command: [sh, DIR/script, two words]\n      env: {WORD: new}\n      sandbox: false";
+    site.write(
+        "settings.yaml",
+        &format!("tasks:\n  handlers:\n    say:\n      {table}\n"),
+    );
     let say = || site.run(json!({"kind": "say"}));
-    eventually("the reload", || (say()["state"] == "completed").then_some(()));
-    assert_eq!(site.result(&site.ended(&site.submit(json!({"kind": "say"}))), "said"), "two words, new\n");
+    eventually("the reload", || {
+        (say()["state"] == "completed").then_some(())
+    });
+    assert_eq!(
+        site.result(&site.ended(&site.submit(json!({"kind": "say"}))), "said"),
+        "two words, new\n"
+    );
     assert_fails(&site.run(json!({"kind": "script"})), "no handler");
-    site.write("settings.yaml", "tasks: {handlers: {say: {comand: [true]}}}");
+    site.write(
+        "settings.yaml",
+        "tasks: {handlers: {say: {comand: [true]}}}",
+    );
     assert!(site.doctor().contains("not in force"));
     assert_eq!(say()["state"], "completed");
 }
@@ -32,23 +44,39 @@ fn tables_are_checked_and_saved_and_show_no_secrets() {
         String::from_utf8([out.stdout, out.stderr].concat()).unwrap()
     };
     for (table, why) in [
-        ("{command: sh -c}", "a.yaml:4:11: tasks.handlers has 'k', whose 'command' is no list"),
+        (
+            "{command: sh -c}",
+            "a.yaml:4:11: tasks.handlers has 'k', whose 'command' is no list",
+        ),
         ("{command: [sh], sandbx: no}", "'sandbx' is unknown"),
         ("{command: [sh], read: [data]}", "no absolute path"),
         ("{command: [sh], memory: 1}", "allowed: 1MiB"),
         ("{command: [sh, {}]}", "need quotes"),
         ("{slots: 1}", "names no program"),
-        ("{command: [sh, 'a, b'], env: {TOKEN: secret}}", "nothing is wrong"),
+        (
+            "{command: [sh, 'a, b'], env: {TOKEN: secret}}",
+            "nothing is wrong",
+        ),
     ] {
-        fs::write(folder.path().join("a.yaml"), format!("tasks:\n  handlers:\n    - old=sh\n    - k: {table}\n"))
-            .unwrap();
+        fs::write(
+            folder.path().join("a.yaml"),
+            format!("tasks:\n  handlers:\n    - old=sh\n    - k: {table}\n"),
+        )
+        .unwrap();
         let said = config("a.yaml", &["check"]);
         assert!(said.contains(why), "{table}: {said}");
     }
     config("a.yaml", &["save", "b.yaml"]);
     let [shown, saved] = ["a.yaml", "b.yaml"].map(|file| config(file, &["get", "tasks.handlers"]));
-    assert!(shown == saved && shown.contains("TOKEN") && !shown.contains("secret"), "{shown} {saved}");
-    assert!(fs::read_to_string(folder.path().join("b.yaml")).unwrap().contains("secret"));
+    assert!(
+        shown == saved && shown.contains("TOKEN") && !shown.contains("secret"),
+        "{shown} {saved}"
+    );
+    assert!(
+        fs::read_to_string(folder.path().join("b.yaml"))
+            .unwrap()
+            .contains("secret")
+    );
 }
 
 #[test]
@@ -63,15 +91,22 @@ fn a_task_does_not_run_by_another_version_than_it_names() {
 #[test]
 fn a_program_runs_once_for_each_file() {
     let tasks = json!({"handlers": ["script=sh DIR/script", "first=cat {} input/shared"]});
-    let site = Site::alone(&tasks, r#"grep -q bad "$1" && exit 3; echo "$1"; tr a-z A-Z"#);
+    let site = Site::alone(
+        &tasks,
+        r#"grep -q bad "$1" && exit 3; echo "$1"; tr a-z A-Z"#,
+    );
     for (name, content) in [("-a b", "one"), ("deep/c", "two"), ("shared", "bad")] {
         site.write(&format!("data/{name}"), content);
     }
     let input = site.add("data");
-    let run =
-        |kind: &str, skip: &str| site.run(json!({"kind": kind, "input": input, "params": {"ipfs-kit.each": skip}}));
+    let run = |kind: &str, skip: &str| {
+        site.run(json!({"kind": kind, "input": input, "params": {"ipfs-kit.each": skip}}))
+    };
     let task = run("script", "shared");
-    assert_eq!(["-a b", "deep/c"].map(|file| site.result(&task, file)), ["input/-a b\nONE", "input/deep/c\nTWO"]);
+    assert_eq!(
+        ["-a b", "deep/c"].map(|file| site.result(&task, file)),
+        ["input/-a b\nONE", "input/deep/c\nTWO"]
+    );
     assert_eq!(site.result(&run("first", "shared"), "deep/c"), "twobad");
     assert_fails(&run("script", ""), "on shared ended with exit status 3");
     assert_fails(&run("hash", ""), "is no program");
@@ -81,12 +116,23 @@ fn a_program_runs_once_for_each_file() {
 fn an_edit_of_any_part_of_a_workers_program_is_a_new_version_at_once() {
     let master = Site::master(&json!({"parallel": 1}), "");
     let table = json!({"command": ["sh", "DIR/script"], "files": ["DIR/lib"], "sandbox": false, "deterministic": true});
-    let worker = master.admit("worker", &json!({"handlers": {"a": table}}), "cat DIR/lib/word");
+    let worker = master.admit(
+        "worker",
+        &json!({"handlers": {"a": table}}),
+        "cat DIR/lib/word",
+    );
     master.write("data/file", "");
     let over = master.add("data");
     let run = |expected: &str, reused: u64| {
-        let job = master.daemon.json(&["job", "run", "a", "--each", "--over", &over]);
-        assert_eq!(master.daemon.ok(&["cat", &format!("{}/file", text(&job["cid"]))]), expected.as_bytes());
+        let job = master
+            .daemon
+            .json(&["job", "run", "a", "--each", "--over", &over]);
+        assert_eq!(
+            master
+                .daemon
+                .ok(&["cat", &format!("{}/file", text(&job["cid"]))]),
+            expected.as_bytes()
+        );
         assert_eq!(job["reused"], reused, "{job}");
     };
     worker.write("lib/word", "one");

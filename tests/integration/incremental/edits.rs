@@ -31,16 +31,30 @@ fn pick<T: Copy>(random: &mut Random, choices: &[T]) -> T {
 fn some_path(random: &mut Random, root: &Path) -> PathBuf {
     let folder = root.join(pick(random, &["", "", "x", "x/y"]));
     fs::create_dir_all(&folder).unwrap();
-    folder.join(OsStr::from_bytes(pick::<&[u8]>(random, &[b"a", b"b", b".c", b"\xfe", b"\xff"])))
+    folder.join(OsStr::from_bytes(pick::<&[u8]>(
+        random,
+        &[b"a", b"b", b".c", b"\xfe", b"\xff"],
+    )))
 }
 
 /// Gives a file other bytes of the same length, and its old mtime.
 fn rewrite(random: &mut Random, path: &Path) {
     let before = path.metadata().unwrap();
-    let written = if random.below(2) == 0 { path.to_owned() } else { path.with_file_name("new") };
+    let written = if random.below(2) == 0 {
+        path.to_owned()
+    } else {
+        path.with_file_name("new")
+    };
 
-    fs::write(&written, noise(random.below(1 << 30), before.len() as usize)).unwrap();
-    File::open(&written).unwrap().set_modified(before.modified().unwrap()).unwrap();
+    fs::write(
+        &written,
+        noise(random.below(1 << 30), before.len() as usize),
+    )
+    .unwrap();
+    File::open(&written)
+        .unwrap()
+        .set_modified(before.modified().unwrap())
+        .unwrap();
     fs::rename(written, path).unwrap();
 }
 
@@ -49,12 +63,15 @@ fn edit(random: &mut Random, root: &Path) {
     match (path.symlink_metadata(), random.below(8)) {
         (Err(_), 0) => symlink("nowhere", path).unwrap(),
         (Ok(meta), _) if meta.is_symlink() => fs::remove_file(path).unwrap(),
-        (Err(_), _) | (_, 0) => {
-            fs::write(path, noise(random.below(4), pick(random, &[0, 9, 700, 701, 9_000]))).unwrap()
-        }
+        (Err(_), _) | (_, 0) => fs::write(
+            path,
+            noise(random.below(4), pick(random, &[0, 9, 700, 701, 9_000])),
+        )
+        .unwrap(),
         (_, 1) => fs::remove_file(path).unwrap(),
         (_, 2) => fs::rename(path, some_path(random, root)).unwrap(),
-        (_, 3) => fs::set_permissions(path, Permissions::from_mode(pick(random, &[0o600, 0o755]))).unwrap(),
+        (_, 3) => fs::set_permissions(path, Permissions::from_mode(pick(random, &[0o600, 0o755])))
+            .unwrap(),
         _ => rewrite(random, &path),
     }
 }
@@ -66,7 +83,12 @@ fn check(rounds: usize) {
     fs::create_dir_all(site.files.join("empty/too")).unwrap();
     (0..20).for_each(|_| edit(&mut random, &site.files));
 
-    for options in OPTIONS.iter().flat_map(|options| [options; 2]).cycle().take(rounds) {
+    for options in OPTIONS
+        .iter()
+        .flat_map(|options| [options; 2])
+        .cycle()
+        .take(rounds)
+    {
         (0..random.below(6)).for_each(|_| edit(&mut random, &site.files));
         if random.below(3) > 0 {
             settle(&site.files);
@@ -76,7 +98,10 @@ fn check(rounds: usize) {
         }
 
         let api = pick(&mut random, &[None, Some(site.daemon.api.as_str())]);
-        let added = site.run(api, &format!("add -r --incremental --no-pin {options} files"));
+        let added = site.run(
+            api,
+            &format!("add -r --incremental --no-pin {options} files"),
+        );
         assert_eq!(added, site.assert_stored(options), "{options}");
     }
 }

@@ -30,7 +30,12 @@ impl Site {
 
         let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
         settle(&files);
-        Site { daemon, files, cache: folder.path().join("cache"), folder }
+        Site {
+            daemon,
+            files,
+            cache: folder.path().join("cache"),
+            folder,
+        }
     }
 
     /// A command for the daemon at `api`, or else for that of the repo.
@@ -40,14 +45,22 @@ impl Site {
             Some(api) => command.args(["--api-url", api]),
             None => command.arg("--repo").arg(&self.daemon.repo),
         };
-        command.args(line.split_whitespace()).args(["--format", "json"]);
-        command.env("XDG_CACHE_HOME", &self.cache).current_dir(self.folder.path());
+        command
+            .args(line.split_whitespace())
+            .args(["--format", "json"]);
+        command
+            .env("XDG_CACHE_HOME", &self.cache)
+            .current_dir(self.folder.path());
         command
     }
 
     fn run(&self, api: Option<&str>, line: &str) -> Value {
         let out = self.command(api, line).output().unwrap();
-        assert!(out.status.success(), "{line}: {}", String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{line}: {}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         serde_json::from_slice(&out.stdout).unwrap()
     }
 
@@ -61,18 +74,25 @@ impl Site {
     /// Checks that the daemon has every block of a fresh add, and returns its result.
     fn assert_stored(&self, options: &str) -> Value {
         let fresh = self.run(None, &format!("add -rn {options} files"));
-        self.daemon.ok(&["--offline", "dag", "export", fresh["cid"].as_str().unwrap()]);
+        self.daemon
+            .ok(&["--offline", "dag", "export", fresh["cid"].as_str().unwrap()]);
         fresh
     }
 
     fn cache_files(&self) -> Vec<PathBuf> {
-        self.cache.join("ipfs_kit/files").read_dir().unwrap().map(|entry| entry.unwrap().path()).collect()
+        self.cache
+            .join("ipfs_kit/files")
+            .read_dir()
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect()
     }
 }
 
 /// Bytes in which no chunk repeats.
 pub fn noise(seed: u64, length: usize) -> Vec<u8> {
-    let pieces = (0..length.div_ceil(512) as u64).map(|at| [seed.to_le_bytes(), at.to_le_bytes()].concat().repeat(32));
+    let pieces = (0..length.div_ceil(512) as u64)
+        .map(|at| [seed.to_le_bytes(), at.to_le_bytes()].concat().repeat(32));
     let mut bytes = pieces.collect::<Vec<_>>().concat();
     bytes.truncate(length);
     bytes
@@ -83,8 +103,12 @@ fn only_changed_files_are_read() {
     let site = Site::new();
     assert_eq!(site.opened_by(None, "dataset push pets files"), "a b c");
 
-    let lines =
-        ["dataset push pets files", "model push net files", "add -r --incremental files", "job run hash --over files"];
+    let lines = [
+        "dataset push pets files",
+        "model push net files",
+        "add -r --incremental files",
+        "job run hash --over files",
+    ];
     for (seed, line) in (10..).zip(lines) {
         fs::write(site.files.join("b"), noise(seed, 600_000)).unwrap();
         settle(&site.files);
@@ -92,7 +116,11 @@ fn only_changed_files_are_read() {
         assert_eq!(site.opened_by(None, line), "b", "{line}");
         site.assert_stored("");
         assert_eq!(site.opened_by(None, line), "", "{line}");
-        assert_eq!(site.opened_by(None, &format!("{line} --rehash")), "a b c", "{line}");
+        assert_eq!(
+            site.opened_by(None, &format!("{line} --rehash")),
+            "a b c",
+            "{line}"
+        );
     }
 }
 
@@ -114,8 +142,14 @@ fn a_remote_node_gets_only_what_it_lacks_also_after_a_collection() {
 
     // One leaf is missing below a root that is there.
     let root = site.assert_stored("");
-    let leaves = site.daemon.ok(&["refs", &format!("{}/b", root["cid"].as_str().unwrap())]);
-    site.daemon.ok(&["block", "rm", str::from_utf8(&leaves).unwrap().lines().next().unwrap()]);
+    let leaves = site
+        .daemon
+        .ok(&["refs", &format!("{}/b", root["cid"].as_str().unwrap())]);
+    site.daemon.ok(&[
+        "block",
+        "rm",
+        str::from_utf8(&leaves).unwrap().lines().next().unwrap(),
+    ]);
     assert_eq!(site.opened_by(Some(&proxy.api), line), "b");
     site.assert_stored("");
 
@@ -136,7 +170,10 @@ fn a_collection_during_an_upload_leaves_what_it_reuses() {
     proxy.resume();
     assert!(upload.wait_with_output().unwrap().status.success());
 
-    assert_eq!(site.daemon.ok(&["--offline", "files", "read", "/copy/c"]), noise(3, 100));
+    assert_eq!(
+        site.daemon.ok(&["--offline", "files", "read", "/copy/c"]),
+        noise(3, 100)
+    );
     site.daemon.ok(&["files", "rm", "-r", "/copy"]);
     site.daemon.ok(&["repo", "gc"]);
     site.assert_stored("");
@@ -149,13 +186,19 @@ fn a_file_that_changes_during_the_upload_is_an_error() {
     fs::write(site.files.join("c"), noise(3, 200_000)).unwrap();
 
     // The leaves of `b` are asked for after `c`.
-    let upload = proxy.pause_after(100_000, site.command(Some(&proxy.api), "dataset push pets files"));
+    let upload = proxy.pause_after(
+        100_000,
+        site.command(Some(&proxy.api), "dataset push pets files"),
+    );
     fs::write(site.files.join("b"), noise(9, 600_000)).unwrap();
     proxy.resume();
 
     let out = upload.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
-    assert!(!out.status.success() && said.contains("files/b: it has changed during the upload"), "{said}");
+    assert!(
+        !out.status.success() && said.contains("files/b: it has changed during the upload"),
+        "{said}"
+    );
     assert_eq!(site.run(None, "dataset ls")["versions"], json!([]));
 }
 
@@ -174,7 +217,8 @@ fn a_bad_cache_only_costs_time_and_a_full_one_is_trimmed() {
         assert_eq!(site.run(None, line), first);
     }
 
-    (0..300).for_each(|number| fs::write(file.with_file_name(format!("{number:032}")), "old").unwrap());
+    (0..300)
+        .for_each(|number| fs::write(file.with_file_name(format!("{number:032}")), "old").unwrap());
     site.run(None, line);
     assert_eq!(site.cache_files().len(), 256);
     assert_eq!(site.opened_by(None, line), "");
@@ -187,17 +231,38 @@ fn a_bad_cache_only_costs_time_and_a_full_one_is_trimmed() {
 #[test]
 fn an_upload_takes_no_other_block_for_a_wanted_one() {
     let site = Site::new();
-    let root = site.run(None, "add -n files/c")["cid"].as_str().unwrap().to_owned();
+    let root = site.run(None, "add -n files/c")["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let other = site.run(None, "add --no-pin files/a");
-    let car = site.daemon.ok(&["dag", "export", other["cid"].as_str().unwrap()]);
+    let car = site
+        .daemon
+        .ok(&["dag", "export", other["cid"].as_str().unwrap()]);
 
     let begin = format!("POST /api/v1/uploads?arg={root}");
-    let (.., reply) = http(&site.daemon, &begin, &[("Content-Type", "application/json")], "{}");
+    let (.., reply) = http(
+        &site.daemon,
+        &begin,
+        &[("Content-Type", "application/json")],
+        "{}",
+    );
     let reply: Value = serde_json::from_str(&reply).unwrap();
     assert_eq!(reply["wanted"], json!([root]));
 
-    let request = format!("POST /api/v1/uploads/blocks?id={}", reply["id"].as_str().unwrap());
-    assert!(http(&site.daemon, &request, &[], car).2.contains("lacks the wanted block"));
-    assert!(http(&site.daemon, &request, &[], "").2.contains("has ended"));
+    let request = format!(
+        "POST /api/v1/uploads/blocks?id={}",
+        reply["id"].as_str().unwrap()
+    );
+    assert!(
+        http(&site.daemon, &request, &[], car)
+            .2
+            .contains("lacks the wanted block")
+    );
+    assert!(
+        http(&site.daemon, &request, &[], "")
+            .2
+            .contains("has ended")
+    );
     assert!(!site.run(None, "pin ls").to_string().contains(&root));
 }

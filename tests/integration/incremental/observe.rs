@@ -24,14 +24,17 @@ pub fn settle(folder: &Path) {
 
     let is_coarse = written.duration_since(UNIX_EPOCH).unwrap().subsec_nanos() == 0;
     let tick = Duration::from_millis(if is_coarse { 3_020 } else { 120 });
-    eventually("the files are not recent", || written.elapsed().ok().filter(|age| *age > tick));
+    eventually("the files are not recent", || {
+        written.elapsed().ok().filter(|age| *age > tick)
+    });
 }
 
 pub struct Reads(OwnedFd);
 
 impl Reads {
     pub fn watch(folder: &Path) -> Reads {
-        let watcher = inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
+        let watcher =
+            inotify::init(inotify::CreateFlags::NONBLOCK | inotify::CreateFlags::CLOEXEC).unwrap();
         inotify::add_watch(&watcher, folder, inotify::WatchFlags::OPEN).unwrap();
         Reads(watcher)
     }
@@ -44,7 +47,11 @@ impl Reads {
         let mut names = BTreeSet::new();
         while let Ok(event) = events.next() {
             if !event.events().contains(inotify::ReadFlags::ISDIR) {
-                names.extend(event.file_name().map(|name| name.to_string_lossy().into_owned()));
+                names.extend(
+                    event
+                        .file_name()
+                        .map(|name| name.to_string_lossy().into_owned()),
+                );
             }
         }
         Vec::from_iter(names).join(" ")
@@ -73,12 +80,17 @@ impl Proxy {
     pub fn start(daemon: &Daemon) -> Proxy {
         let target = format!("127.0.0.1:{}", daemon.api.split('/').nth(4).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let proxy = Proxy { api: listener.local_addr().unwrap().to_string(), flow: Arc::default() };
+        let proxy = Proxy {
+            api: listener.local_addr().unwrap().to_string(),
+            flow: Arc::default(),
+        };
 
         let flow = proxy.flow.clone();
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let Ok(server) = TcpStream::connect(&target) else { continue };
+                let Ok(server) = TcpStream::connect(&target) else {
+                    continue;
+                };
                 forward(&server, &client, Arc::default());
                 forward(&client, &server, flow.clone());
             }
@@ -93,11 +105,20 @@ impl Proxy {
 
     /// Starts a command, and returns when it has sent so many bytes. Further ones wait for [`Proxy::resume`].
     pub fn pause_after(&self, bytes: u64, mut command: Command) -> Child {
-        *self.flow.0.lock().unwrap() = Flow { sent: 0, limit: Some(bytes) };
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        *self.flow.0.lock().unwrap() = Flow {
+            sent: 0,
+            limit: Some(bytes),
+        };
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
 
         let is_paused = || self.flow.0.lock().unwrap().is_paused();
-        eventually("the upload is under way", || (is_paused() || child.try_wait().unwrap().is_some()).then_some(()));
+        eventually("the upload is under way", || {
+            (is_paused() || child.try_wait().unwrap().is_some()).then_some(())
+        });
         assert!(is_paused(), "{:?}", child.wait_with_output());
         child
     }
@@ -116,7 +137,10 @@ fn forward(from: &TcpStream, to: &TcpStream, flow: Arc<(Mutex<Flow>, Condvar)>) 
     thread::spawn(move || {
         let mut buffer = vec![0; 32 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            flow.1.wait_while(flow.0.lock().unwrap(), |flow| flow.is_paused()).unwrap().sent += count as u64;
+            flow.1
+                .wait_while(flow.0.lock().unwrap(), |flow| flow.is_paused())
+                .unwrap()
+                .sent += count as u64;
             if to.write_all(&buffer[..count]).is_err() {
                 break;
             }

@@ -15,12 +15,20 @@ fn world() -> World {
 }
 
 fn run(world: &World, line: &str) -> Output {
-    binary().current_dir(world.path("")).args(["--repo", "repo"]).args(line.split(' ')).output().unwrap()
+    binary()
+        .current_dir(world.path(""))
+        .args(["--repo", "repo"])
+        .args(line.split(' '))
+        .output()
+        .unwrap()
 }
 
 fn assert_says(out: &Output, succeeds: bool, words: &str) {
     let said = String::from_utf8_lossy(&out.stdout) + String::from_utf8_lossy(&out.stderr);
-    assert!(out.status.success() == succeeds && said.contains(words), "{said}");
+    assert!(
+        out.status.success() == succeeds && said.contains(words),
+        "{said}"
+    );
 }
 
 fn lacks_sandbox(out: &Output) -> bool {
@@ -39,12 +47,26 @@ fn a_job_needs_neither_a_daemon_nor_a_repo() {
     assert_says(&run(&world, LINE), true, "2 of them reused");
 
     world.write("sum.sh", "#!/bin/sh\ncat input/* >output/sum\n");
-    assert_says(&run(&world, &format!("{LINE} --reduce ./sum.sh --push dataset:sums")), true, "pushed dataset:sums@1");
+    assert_says(
+        &run(
+            &world,
+            &format!("{LINE} --reduce ./sum.sh --push dataset:sums"),
+        ),
+        true,
+        "pushed dataset:sums@1",
+    );
     assert_eq!(world.read("out/sum"), "FILE 0\nFILE 1\n");
 
-    world.write("shout.sh", format!("#!/bin/sh\ncat {}\n", world.path("sum.sh")));
+    world.write(
+        "shout.sh",
+        format!("#!/bin/sh\ncat {}\n", world.path("sum.sh")),
+    );
     assert_says(&run(&world, LINE), false, "Permission denied");
-    assert_says(&run(&world, "job run hash --over ./in --detach"), false, "no daemon runs");
+    assert_says(
+        &run(&world, "job run hash --over ./in --detach"),
+        false,
+        "no daemon runs",
+    );
 }
 
 #[test]
@@ -59,14 +81,31 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
 
     let remote = format!("{LINE} --api-url {}", daemon.api);
     assert_says(&run(&world, &remote), false, "tasks.program_authors");
-    world.write("token", daemon.json(&["auth", "create", "ci", "--scope", "admin"])["token"].as_str().unwrap());
-    assert_says(&run(&world, &format!("{remote} --api-token-file token")), false, "tasks.program_authors");
+    world.write(
+        "token",
+        daemon.json(&["auth", "create", "ci", "--scope", "admin"])["token"]
+            .as_str()
+            .unwrap(),
+    );
+    assert_says(
+        &run(&world, &format!("{remote} --api-token-file token")),
+        false,
+        "tasks.program_authors",
+    );
 
     let cid = world.add(&daemon);
     let job = format!(r#"{{"program": "{cid}/000", "over": "{cid}"}}"#);
     let request = format!("POST /api/v1/jobs?owner={}", "0".repeat(32));
-    let reply = http(&daemon, &request, &[("Content-Type", "application/json")], job);
-    assert!(format!("{reply:?}").contains("tasks.program_authors"), "{reply:?}");
+    let reply = http(
+        &daemon,
+        &request,
+        &[("Content-Type", "application/json")],
+        job,
+    );
+    assert!(
+        format!("{reply:?}").contains("tasks.program_authors"),
+        "{reply:?}"
+    );
 
     // In a cluster the workers decide.
     daemon.ok(&["cluster", "init"]);
@@ -74,5 +113,9 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
     assert_says(&run(&world, LINE), false, "tasks.program_authors");
     daemon.stop();
     assert_says(&run(&world, LINE), false, "no daemon runs");
-    assert_says(&run(&world, &format!("{LINE} --parallel 0")), true, "2 of them reused");
+    assert_says(
+        &run(&world, &format!("{LINE} --parallel 0")),
+        true,
+        "2 of them reused",
+    );
 }

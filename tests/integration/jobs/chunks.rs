@@ -6,14 +6,19 @@ use super::world::{World, failed, failed_entries, text};
 fn only_the_bad_entries_of_a_chunk_fail() {
     let (world, bad) = (World::new(), ["007", "008", "250", "499"]);
     world.files("in", 500);
-    bad.iter().for_each(|name| world.write(&format!("in/{name}"), "bad file\n"));
+    bad.iter()
+        .for_each(|name| world.write(&format!("in/{name}"), "bad file\n"));
     let master = world.master();
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
     let job = failed(&master, &run);
     assert_eq!(failed_entries(&job), bad);
     // A size that the user has chosen may matter to the program.
-    assert_eq!(failed_entries(&failed(&master, &[&run[..], &["--chunk", "100"]].concat())).len(), 300);
-    bad.iter().for_each(|name| std::fs::remove_file(world.path(&format!("in/{name}"))).unwrap());
+    assert_eq!(
+        failed_entries(&failed(&master, &[&run[..], &["--chunk", "100"]].concat())).len(),
+        300
+    );
+    bad.iter()
+        .for_each(|name| std::fs::remove_file(world.path(&format!("in/{name}"))).unwrap());
     assert_eq!(job["cid"], world.add(&master));
 }
 
@@ -22,9 +27,20 @@ fn a_job_whose_inputs_crash_names_the_signal_and_the_next_one_runs() {
     let world = World::new();
     (0..6).for_each(|number| world.write(&format!("in/{number}"), "crash now\n"));
     let master = world.master();
-    let run = ["job", "run", "copy", "--over", &world.add(&master), "--timeout", "50s"];
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &world.add(&master),
+        "--timeout",
+        "50s",
+    ];
     let job = failed(&master, &run);
-    assert!(text(&job["failed"][5], "error").contains("SIGSEGV"), "{job}");
+    assert!(
+        text(&job["failed"][5], "error").contains("SIGSEGV"),
+        "{job}"
+    );
     world.write("fixed", "");
     master.ok(&run);
 }
@@ -36,9 +52,20 @@ fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
     world.write("list", "crash now\n".repeat(3_000));
     let master = world.master();
     let list = text(&master.json(&["add", &world.path("list")]), "cid");
-    let job = failed(&master, &["job", "run", "copy", "--over", &list, "--parallel", "0"]);
-    assert!(text(&job["failed"][0], "error").contains("SIGSEGV"), "{}", job["failed"][0]);
-    assert!(job["tasks"].as_u64() < Some(400) && failed_entries(&job).len() == 3_000, "{}", job["tasks"]);
+    let job = failed(
+        &master,
+        &["job", "run", "copy", "--over", &list, "--parallel", "0"],
+    );
+    assert!(
+        text(&job["failed"][0], "error").contains("SIGSEGV"),
+        "{}",
+        job["failed"][0]
+    );
+    assert!(
+        job["tasks"].as_u64() < Some(400) && failed_entries(&job).len() == 3_000,
+        "{}",
+        job["tasks"]
+    );
 }
 
 #[test]
@@ -47,8 +74,12 @@ fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
     world.files("in", 6);
     let master = world.master();
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
-    for (then, note) in [("total", "total: 5 outputs were merged"), ("noop", "noop: no task left any output")] {
-        let said = String::from_utf8(master.run(&[&run[..], &["--then", then]].concat()).stderr).unwrap();
+    for (then, note) in [
+        ("total", "total: 5 outputs were merged"),
+        ("noop", "noop: no task left any output"),
+    ] {
+        let said =
+            String::from_utf8(master.run(&[&run[..], &["--then", then]].concat()).stderr).unwrap();
         assert!(said.contains(note), "{said}");
     }
     let job = master.json(&[&run[..], &["--reduce", "total", "-o", &world.path("out")]].concat());
@@ -67,10 +98,30 @@ fn a_program_gets_subfolders_whole_unless_it_asks_for_files() {
     assert!(job["tasks"] == 2 && job["cid"] == over, "{job}");
     let job = master.json(&["job", "run", "copy", "--over", &over, "--glob", "*"]);
     assert!(job["tasks"] == 43 && job["cid"] == over, "{job}");
-    assert_eq!(master.json(&["job", "run", "hash", "--over", &over])["tasks"], 41);
-    assert_eq!(master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"], 2);
-    master.ok(&["job", "run", "hash", "--over", &over, "--glob", "year*/007", "-o", &world.path("out")]);
-    assert!(world.read("out/year=2026/007").ends_with("  year=2026/007\n"));
+    assert_eq!(
+        master.json(&["job", "run", "hash", "--over", &over])["tasks"],
+        41
+    );
+    assert_eq!(
+        master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"],
+        2
+    );
+    master.ok(&[
+        "job",
+        "run",
+        "hash",
+        "--over",
+        &over,
+        "--glob",
+        "year*/007",
+        "-o",
+        &world.path("out"),
+    ]);
+    assert!(
+        world
+            .read("out/year=2026/007")
+            .ends_with("  year=2026/007\n")
+    );
 }
 
 #[test]
@@ -82,6 +133,9 @@ fn a_mistyped_later_kind_is_refused_before_the_first_task() {
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
     for more in [&["--then", "totl"][..], &["--reduce", "totl", "--detach"]] {
         let said = master.fails(&[&run[..], more].concat());
-        assert!(said.contains("did you mean 'total'") && world.processed().is_empty(), "{said}");
+        assert!(
+            said.contains("did you mean 'total'") && world.processed().is_empty(),
+            "{said}"
+        );
     }
 }

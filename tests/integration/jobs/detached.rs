@@ -11,15 +11,34 @@ use super::world::{World, failed, failed_entries, text};
 use crate::common::{Daemon, Start, binary, eventually, http, with_role};
 
 fn detach(world: &World, daemon: &Daemon) -> String {
-    text(&daemon.json(&["job", "run", "copy", "--then", "again", "--over", &world.path("in"), "--detach"]), "id")
+    text(
+        &daemon.json(&[
+            "job",
+            "run",
+            "copy",
+            "--then",
+            "again",
+            "--over",
+            &world.path("in"),
+            "--detach",
+        ]),
+        "id",
+    )
 }
 
 fn until_ended(daemon: &Daemon, id: &str, tasks: u64) {
-    eventually("tasks end", || (daemon.json(&["job", "status", id])["ended"].as_u64() >= Some(tasks)).then_some(()));
+    eventually("tasks end", || {
+        (daemon.json(&["job", "status", id])["ended"].as_u64() >= Some(tasks)).then_some(())
+    });
 }
 
 fn call(daemon: &Daemon, request: &str, body: &str) -> Value {
-    let (status, _, reply) = http(daemon, request, &[("Content-Type", "application/json")], body);
+    let (status, _, reply) = http(
+        daemon,
+        request,
+        &[("Content-Type", "application/json")],
+        body,
+    );
     assert_eq!(status, 200, "{reply}");
     serde_json::from_str(&reply).unwrap()
 }
@@ -50,11 +69,28 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     world.files("in", 102);
     world.write("in/050", "bad file\n");
     let master = world.master();
-    let id =
-        text(&master.json(&["job", "run", "copy", "--reduce", "total", "--over", &world.path("in"), "--detach"]), "id");
-    assert_eq!(failed_entries(&failed(&master, &["job", "wait", &id])), ["050"]);
+    let id = text(
+        &master.json(&[
+            "job",
+            "run",
+            "copy",
+            "--reduce",
+            "total",
+            "--over",
+            &world.path("in"),
+            "--detach",
+        ]),
+        "id",
+    );
+    assert_eq!(
+        failed_entries(&failed(&master, &["job", "wait", &id])),
+        ["050"]
+    );
     let logs = String::from_utf8(master.ok(&["job", "logs", &id, "--failed"])).unwrap();
-    assert!(logs.starts_with("copy 050: 050 is bad\ncopy 050: [failed: ") && logs.lines().count() == 2, "{logs}");
+    assert!(
+        logs.starts_with("copy 050: 050 is bad\ncopy 050: [failed: ") && logs.lines().count() == 2,
+        "{logs}"
+    );
     assert_eq!(world.processed().len(), 101);
 
     master.stop();
@@ -63,15 +99,35 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     world.write("fixed", "");
     master.ok(&["job", "retry", &id]);
     let job = master.json(&["job", "wait", &id, "-o", &world.path("out")]);
-    assert_eq!((world.processed(), world.read("out/total")), (vec!["050".into()], "102\n".into()));
-    let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long"])).unwrap();
-    assert!(pins.contains(&text(&job, "over")) && pins.contains(&text(&job, "cid")), "{pins}");
-    let checkpoint = pins.lines().find(|line| line.contains("checkpoint")).unwrap().split(' ').next().unwrap();
     assert_eq!(
-        master.ok(&["ls", checkpoint]).lines().filter(|line| line.as_ref().unwrap().contains("stage-")).count(),
+        (world.processed(), world.read("out/total")),
+        (vec!["050".into()], "102\n".into())
+    );
+    let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long"])).unwrap();
+    assert!(
+        pins.contains(&text(&job, "over")) && pins.contains(&text(&job, "cid")),
+        "{pins}"
+    );
+    let checkpoint = pins
+        .lines()
+        .find(|line| line.contains("checkpoint"))
+        .unwrap()
+        .split(' ')
+        .next()
+        .unwrap();
+    assert_eq!(
+        master
+            .ok(&["ls", checkpoint])
+            .lines()
+            .filter(|line| line.as_ref().unwrap().contains("stage-"))
+            .count(),
         0
     );
-    assert!(master.fails(&["job", "retry", &id]).contains("nothing is left"));
+    assert!(
+        master
+            .fails(&["job", "retry", &id])
+            .contains("nothing is left")
+    );
     assert!(master.ok(&["job", "logs", &id, "--failed"]).is_empty());
 }
 
@@ -81,24 +137,50 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     world.files("in", 2);
     world.write("in/last", "wait here\n");
     let master = world.master();
-    let (leecher, id) = (world.join(&master, "leecher", "leecher"), detach(&world, &master));
-    let mut logs =
-        binary().args(["--api-url", &leecher.api, "job", "logs", &id, "-f"]).stdout(Stdio::piped()).spawn().unwrap();
+    let (leecher, id) = (
+        world.join(&master, "leecher", "leecher"),
+        detach(&world, &master),
+    );
+    let mut logs = binary()
+        .args(["--api-url", &leecher.api, "job", "logs", &id, "-f"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(logs.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "copy last: last waits");
     until_ended(&leecher, &id, 2);
-    let running = &call(&leecher, &format!("GET /api/v1/jobs/tasks?id={id}&state=running"), "")["tasks"][0];
+    let running = &call(
+        &leecher,
+        &format!("GET /api/v1/jobs/tasks?id={id}&state=running"),
+        "",
+    )["tasks"][0];
     assert!(
-        running["worker"] == master.peer && running["started_ms"].is_u64() && running["first"] == "last",
+        running["worker"] == master.peer
+            && running["started_ms"].is_u64()
+            && running["first"] == "last",
         "{running}"
     );
-    assert!(leecher.fails(&["job", "wait", &id, "--timeout", "1s"]).contains("it continues"));
-    assert!(leecher.fails(&["job", "cancel", &id]).contains("only its own"));
+    assert!(
+        leecher
+            .fails(&["job", "wait", &id, "--timeout", "1s"])
+            .contains("it continues")
+    );
+    assert!(
+        leecher
+            .fails(&["job", "cancel", &id])
+            .contains("only its own")
+    );
 
     // Its first line, about the events before, shows that it listens.
     let events = ["--api-url", &leecher.api, "events", "jobs", "--after", "0"];
-    let mut reader = binary().args(events).stdout(Stdio::piped()).spawn().unwrap();
-    let mut events = BufReader::new(reader.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut reader = binary()
+        .args(events)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut events = BufReader::new(reader.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
     events.next().unwrap();
     assert_eq!(master.json(&["job", "cancel", &id])["state"], "cancelled");
     assert!(events.any(|event| event.contains("job.cancelled") && event.contains(&id)));
@@ -106,7 +188,9 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     reader.wait().unwrap();
     assert!(logs.wait().unwrap().success());
     let task = text(running, "id");
-    eventually("its task ends", || (master.json(&["task", "status", &task])["state"] == "cancelled").then_some(()));
+    eventually("its task ends", || {
+        (master.json(&["task", "status", &task])["state"] == "cancelled").then_some(())
+    });
     assert_eq!(world.processed().len(), 2);
     master.ok(&["job", "retry", &id]);
     world.write("open", "");
@@ -119,22 +203,46 @@ fn a_key_names_one_job_and_the_list_has_pages() {
     world.files("in", 1);
     let master = world.master();
     let job = json!({"kind": "hash", "over": world.add(&master)}).to_string();
-    let [a, b, again, c] = ["a", "b", "a", "c"]
-        .map(|key| text(&call(&master, &format!("POST /api/v1/jobs/submit?key={key}"), &job), "id"));
+    let [a, b, again, c] = ["a", "b", "a", "c"].map(|key| {
+        text(
+            &call(
+                &master,
+                &format!("POST /api/v1/jobs/submit?key={key}"),
+                &job,
+            ),
+            "id",
+        )
+    });
     assert_eq!(a, again);
     let first = call(&master, "GET /api/v1/jobs?limit=2", "");
-    let second = call(&master, &format!("GET /api/v1/jobs?limit=2&after={}", text(&first, "next")), "");
-    assert_eq!([&first["jobs"][0], &first["jobs"][1], &second["jobs"][0]].map(|job| text(job, "id")), [c, b, a]);
+    let second = call(
+        &master,
+        &format!("GET /api/v1/jobs?limit=2&after={}", text(&first, "next")),
+        "",
+    );
+    assert_eq!(
+        [&first["jobs"][0], &first["jobs"][1], &second["jobs"][0]].map(|job| text(job, "id")),
+        [c, b, a]
+    );
     assert!(second["next"].is_null());
-    assert_eq!(http(&master, "GET /api/v2/jobs/status?id=none", &[], "").0, 404);
+    assert_eq!(
+        http(&master, "GET /api/v2/jobs/status?id=none", &[], "").0,
+        404
+    );
 }
 
 /// Over the sources of this project.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
-    let (world, root, mut files) = (World::new(), std::path::Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
-    let mut open = ["src", "docs", "tests/integration"].map(|folder| root.join(folder)).to_vec();
+    let (world, root, mut files) = (
+        World::new(),
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")),
+        Vec::new(),
+    );
+    let mut open = ["src", "docs", "tests/integration"]
+        .map(|folder| root.join(folder))
+        .to_vec();
     while let Some(path) = open.pop() {
         match std::fs::read_dir(&path) {
             Ok(entries) => open.extend(entries.map(|entry| entry.unwrap().path())),
@@ -142,25 +250,63 @@ fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
         }
     }
     for (number, file) in files.iter().cycle().take(999).enumerate() {
-        world.write(&format!("in/{number:03}-{}", file.file_name().unwrap().display()), std::fs::read(file).unwrap());
+        world.write(
+            &format!("in/{number:03}-{}", file.file_name().unwrap().display()),
+            std::fs::read(file).unwrap(),
+        );
     }
     world.write("in/last", "wait here\n");
     let first = world.master();
-    let [submitter, doomed, worker] = ["a", "b", "c"].map(|name| world.join(&first, name, "worker"));
-    let mut masters = vec![world.join(&first, "second", "master"), world.join(&first, "third", "master"), first];
-    worker.status_when("all vote", |now| with_role(now, "master").iter().filter(|m| m["voter"] == true).count() == 3);
+    let [submitter, doomed, worker] =
+        ["a", "b", "c"].map(|name| world.join(&first, name, "worker"));
+    let mut masters = vec![
+        world.join(&first, "second", "master"),
+        world.join(&first, "third", "master"),
+        first,
+    ];
+    worker.status_when("all vote", |now| {
+        with_role(now, "master")
+            .iter()
+            .filter(|m| m["voter"] == true)
+            .count()
+            == 3
+    });
 
-    let run = ["job", "run", "copy", "--then", "hash", "--over", &world.path("in")];
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--then",
+        "hash",
+        "--over",
+        &world.path("in"),
+    ];
     let id = text(&submitter.json(&[&run[..], &["--detach"]].concat()), "id");
     submitter.kill();
     until_ended(&worker, &id, 20);
     // The submitter and the doomed worker may be the two holders of the input.
-    worker.ok(&["pin", "add", &text(&worker.json(&["job", "status", &id]), "over")]);
+    worker.ok(&[
+        "pin",
+        "add",
+        &text(&worker.json(&["job", "status", &id]), "over"),
+    ]);
     let status = worker.status_when("a leader", |status| status["leader"].is_string());
-    masters.remove(masters.iter().position(|master| status["leader"] == master.peer).unwrap()).kill();
+    masters
+        .remove(
+            masters
+                .iter()
+                .position(|master| status["leader"] == master.peer)
+                .unwrap(),
+        )
+        .kill();
     doomed.kill();
     world.write("open", "");
-    let alone = world.start("alone", Start::default()).json(&[&run[..], &["--parallel", "0"]].concat());
+    let alone = world
+        .start("alone", Start::default())
+        .json(&[&run[..], &["--parallel", "0"]].concat());
     let job = worker.json(&["job", "wait", &id, "--timeout", "300s"]);
-    assert!(job["entries"] == 2_000 && job["cid"] == alone["cid"], "{job} {alone}");
+    assert!(
+        job["entries"] == 2_000 && job["cid"] == alone["cid"],
+        "{job} {alone}"
+    );
 }

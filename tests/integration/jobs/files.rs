@@ -7,11 +7,22 @@ use crate::common::{binary, loudly};
 fn a_sent_program_runs_once_for_each_matching_file() {
     let world = World::new();
     world.write("settings.yaml", "tasks: {program_authors: [self]}");
-    ["a.txt", "b.jpg", "x/y/c d.txt"].iter().for_each(|name| world.write(&format!("in/{name}"), name));
+    ["a.txt", "b.jpg", "x/y/c d.txt"]
+        .iter()
+        .for_each(|name| world.write(&format!("in/{name}"), name));
     world.write("shout", "#!/bin/sh\ntr a-z A-Z\n");
     let (master, out) = (world.master(), world.path("out"));
-    let run =
-        ["job", "run", "--program", &world.path("shout"), "--each", "--glob", "*.txt", "--over", &world.path("in")];
+    let run = [
+        "job",
+        "run",
+        "--program",
+        &world.path("shout"),
+        "--each",
+        "--glob",
+        "*.txt",
+        "--over",
+        &world.path("in"),
+    ];
     let first = master.run(&[&run[..], &["-o", &out, "--reuse"]].concat());
     if !first.status.success() && format!("{first:?}").contains("Landlock") {
         return loudly("skipped: this kernel has no sandbox");
@@ -24,7 +35,13 @@ fn a_sent_program_runs_once_for_each_matching_file() {
 
     world.write("shout", "#!/bin/sh\nwc -c\n");
     let detach = [&run[..], &["--detach", "--reuse"]].concat();
-    master.ok(&["job", "wait", &text(&master.json(&detach), "id"), "-o", &out]);
+    master.ok(&[
+        "job",
+        "wait",
+        &text(&master.json(&detach), "id"),
+        "-o",
+        &out,
+    ]);
     assert_eq!(world.read("out/a.txt"), "5\n");
     // The leader, which may send programs, does not lend its right.
     let said = world.join(&master, "leecher", "leecher").fails(&detach);
@@ -48,15 +65,37 @@ fn stages_of_a_job_file_have_their_own_inputs_parameters_and_retries() {
     let world = World::new();
     world.write("in/a", "once only\n");
     let windows = format!("\u{feff}{}", JOB.replace('\n', "\r\n"));
-    world.write("job.yaml", windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>());
-    let (master, run) = (world.master(), ["job", "run", "--file", &world.path("job.yaml"), "-o", &world.path("out")]);
+    world.write(
+        "job.yaml",
+        windows
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<_>>(),
+    );
+    let (master, run) = (
+        world.master(),
+        [
+            "job",
+            "run",
+            "--file",
+            &world.path("job.yaml"),
+            "-o",
+            &world.path("out"),
+        ],
+    );
     master.ok(&run);
-    assert_eq!(world.read("out/params.json"), r#"{"size":"200","tone":"dark"}"#);
+    assert_eq!(
+        world.read("out/params.json"),
+        r#"{"size":"200","tone":"dark"}"#
+    );
     assert_eq!(world.read("out/names"), "a\nscript\nsum\n");
 
     world.write("in/b", "bad file\n");
     let job = failed(&master, &run);
-    assert_eq!([0, 1, 2].map(|at| text(&job["stages"][at], "state")), ["failed", "completed", "pending"]);
+    assert_eq!(
+        [0, 1, 2].map(|at| text(&job["stages"][at], "state")),
+        ["failed", "completed", "pending"]
+    );
 }
 
 #[test]
@@ -65,7 +104,11 @@ fn mistakes_in_a_job_file_are_named_without_a_daemon() {
     for (right, wrong, error) in [
         ("retries", "retrys", "line 4"),
         ("10ms", "soon", "stage 1 ('copy'): 'retry_delay'"),
-        ("over: input", "over: params", "'params' is not among the stages before it"),
+        (
+            "over: input",
+            "over: params",
+            "'params' is not among the stages before it",
+        ),
         ("over: input", "after: [cpy]", "'cpy' is not among"),
         ("name: count", "name: copy", "its name is taken"),
         ("kind: total", "chunk: 1", "either a 'kind' or a 'program'"),
@@ -76,10 +119,20 @@ fn mistakes_in_a_job_file_are_named_without_a_daemon() {
     ] {
         world.write("job.yaml", JOB.replace(right, wrong));
         let out = binary()
-            .args(["--repo", &world.path("repo"), "job", "run", "--file", &world.path("job.yaml")])
+            .args([
+                "--repo",
+                &world.path("repo"),
+                "job",
+                "run",
+                "--file",
+                &world.path("job.yaml"),
+            ])
             .output()
             .unwrap();
         let said = String::from_utf8_lossy(&out.stderr);
-        assert!(!out.status.success() && said.contains("job.yaml: ") && said.contains(error), "{wrong}: {said}");
+        assert!(
+            !out.status.success() && said.contains("job.yaml: ") && said.contains(error),
+            "{wrong}: {said}"
+        );
     }
 }

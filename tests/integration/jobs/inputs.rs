@@ -18,42 +18,94 @@ fn links_are_followed_or_named() {
     let run = ["job", "run", "--parallel", "0", "--over"];
 
     let input = world.path("in");
-    daemon.ok(&[&run[..], &[&input, "copy", "--with", &format!("model={input}"), "-o", &world.path("out")]].concat());
-    assert_eq!(["out/b", "out/c", "out/model/b"].map(|name| world.read(name)), ["outer\n", "inner\n", "outer\n"]);
+    daemon.ok(&[
+        &run[..],
+        &[
+            &input,
+            "copy",
+            "--with",
+            &format!("model={input}"),
+            "-o",
+            &world.path("out"),
+        ],
+    ]
+    .concat());
+    assert_eq!(
+        ["out/b", "out/c", "out/model/b"].map(|name| world.read(name)),
+        ["outer\n", "inner\n", "outer\n"]
+    );
 
     for (link, target) in [("d", "nothing"), ("e", "."), ("f", "f")] {
         let path = world.path(&format!("in/{link}"));
         symlink(target, &path).unwrap();
         let said = daemon.fails(&[&run[..], &[&input, "copy"]].concat());
-        assert!(said.contains(&format!("{path}: this symbolic link cannot be followed")), "{said}");
+        assert!(
+            said.contains(&format!("{path}: this symbolic link cannot be followed")),
+            "{said}"
+        );
 
         let stored = world.add(&daemon);
         for more in [&["hash"][..], &["hash", "--glob", "*"]] {
             let job = daemon.json(&[&run[..], &[stored.as_str()], more].concat());
             assert!(
-                job["entries"] == 2 && job["notes"][0].as_str().unwrap().ends_with(&format!(": b, {link}")),
+                job["entries"] == 2
+                    && job["notes"][0]
+                        .as_str()
+                        .unwrap()
+                        .ends_with(&format!(": b, {link}")),
                 "{job}"
             );
-            assert!(daemon.ok(&["cat", &format!("{}/c", text(&job, "cid"))]).ends_with(b"  c\n"));
+            assert!(
+                daemon
+                    .ok(&["cat", &format!("{}/c", text(&job, "cid"))])
+                    .ends_with(b"  c\n")
+            );
         }
         fs::remove_file(path).unwrap();
     }
 
-    let job = daemon.json(&[&run[..], &[&input, "hash", "--with", &format!("model={}", world.add(&daemon))]].concat());
-    assert!(job["notes"].to_string().contains("'model' of --with has symbolic links"), "{job}");
+    let job = daemon.json(
+        &[
+            &run[..],
+            &[
+                &input,
+                "hash",
+                "--with",
+                &format!("model={}", world.add(&daemon)),
+            ],
+        ]
+        .concat(),
+    );
+    assert!(
+        job["notes"]
+            .to_string()
+            .contains("'model' of --with has symbolic links"),
+        "{job}"
+    );
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_job_says_when_it_searches_only_a_part_of_a_remote_input() {
     let world = World::new();
-    (0..150).for_each(|number| world.write(&format!("in/all/{number}"), format!("{number:04}").repeat(64_000)));
+    (0..150).for_each(|number| {
+        world.write(
+            &format!("in/all/{number}"),
+            format!("{number:04}").repeat(64_000),
+        )
+    });
     let master = world.master();
     let over = world.add(&master);
 
-    let job = world.join(&master, "leecher", "leecher").json(&["job", "run", "total", "--over", &over]);
+    let job = world
+        .join(&master, "leecher", "leecher")
+        .json(&["job", "run", "total", "--over", &over]);
     let notes = job["notes"].to_string();
-    assert!(notes.contains("were not searched for symbolic links") && notes.contains("one task got 'all'"), "{notes}");
+    assert!(
+        notes.contains("were not searched for symbolic links")
+            && notes.contains("one task got 'all'"),
+        "{notes}"
+    );
 }
 
 #[test]
@@ -66,8 +118,15 @@ fn reuse_gives_each_task_the_same_entries() {
 
     for chunk in [&[][..], &["--chunk", "50"]] {
         // Its results list the files of each task.
-        let run = [&["job", "run", "hash", "--parallel", "0", "--over", &over], chunk].concat();
-        assert_eq!(daemon.json(&[&run[..], &["--reuse"]].concat()), daemon.json(&run));
+        let run = [
+            &["job", "run", "hash", "--parallel", "0", "--over", &over],
+            chunk,
+        ]
+        .concat();
+        assert_eq!(
+            daemon.json(&[&run[..], &["--reuse"]].concat()),
+            daemon.json(&run)
+        );
     }
 }
 
@@ -97,7 +156,10 @@ fn refresh_replaces_the_results_that_are_reused() {
         world.write("library", "old");
         assert_eq!(result("--reuse"), "old");
         world.write("library", "new");
-        assert_eq!(["--reuse", "--refresh", "--reuse"].map(result), ["old", "new", "new"]);
+        assert_eq!(
+            ["--reuse", "--refresh", "--reuse"].map(result),
+            ["old", "new", "new"]
+        );
     }
 }
 
@@ -106,13 +168,26 @@ fn old_outputs_are_named_or_deleted() {
     let world = World::new();
     world.files("in/deep", 2);
     let daemon = world.start("alone", Start::default());
-    let run = ["job", "run", "copy", "--parallel", "0", "--over", &world.path("in"), "-o", &world.path("out")];
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--parallel",
+        "0",
+        "--over",
+        &world.path("in"),
+        "-o",
+        &world.path("out"),
+    ];
     let delete = [&run[..], &["--delete"]].concat();
     assert_eq!(daemon.json(&run)["notes"], json!([]));
 
     fs::remove_file(world.path("in/deep/001")).unwrap();
     let notes = daemon.json(&run)["notes"].to_string();
-    assert!(notes.contains("no results of this run: deep/001; --delete"), "{notes}");
+    assert!(
+        notes.contains("no results of this run: deep/001; --delete"),
+        "{notes}"
+    );
 
     world.write("in/new", "bad file\n");
     failed(&daemon, &delete);
@@ -125,7 +200,10 @@ fn old_outputs_are_named_or_deleted() {
     world.write("out/.git/HEAD", "kept");
     symlink("../in", world.path("out/link")).unwrap();
     daemon.ok(&delete);
-    assert_eq!(text(&daemon.json(&["add", "-r", &world.path("out")]), "cid"), world.add(&daemon));
+    assert_eq!(
+        text(&daemon.json(&["add", "-r", &world.path("out")]), "cid"),
+        world.add(&daemon)
+    );
     assert_eq!(world.read("out/.git/HEAD"), "kept");
 }
 
@@ -135,7 +213,16 @@ fn results_never_replace_inputs() {
     world.write("work/in/in", "input\n");
     symlink("work/in", world.path("alias")).unwrap();
     let daemon = world.start("alone", Start::default());
-    let run = ["job", "run", "hash", "--parallel", "0", "--over", &world.path("work/in"), "-o"];
+    let run = [
+        "job",
+        "run",
+        "hash",
+        "--parallel",
+        "0",
+        "--over",
+        &world.path("work/in"),
+        "-o",
+    ];
 
     for (out, more, error) in [
         ("work/in", &[][..], "would mix with the input"),
@@ -146,7 +233,9 @@ fn results_never_replace_inputs() {
         let said = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
         assert!(said.contains(error), "{said}");
     }
-    assert!(world.read("work/in/in") == "input\n" && !Path::new(&world.path("work/in/new")).exists());
+    assert!(
+        world.read("work/in/in") == "input\n" && !Path::new(&world.path("work/in/new")).exists()
+    );
 }
 
 #[test]
@@ -154,8 +243,19 @@ fn a_job_pins_only_its_result_and_names_that_pin() {
     let world = World::new();
     world.files("in", 1);
     let daemon = world.start("alone", Start::default());
-    let run = ["job", "run", "hash", "--parallel", "0", "--over", &world.path("in"), "--name", "sums"];
-    let pins = || String::from_utf8(daemon.ok(&["pin", "ls", "--type", "recursive", "--names"])).unwrap();
+    let run = [
+        "job",
+        "run",
+        "hash",
+        "--parallel",
+        "0",
+        "--over",
+        &world.path("in"),
+        "--name",
+        "sums",
+    ];
+    let pins =
+        || String::from_utf8(daemon.ok(&["pin", "ls", "--type", "recursive", "--names"])).unwrap();
 
     let cid = text(&daemon.json(&run), "cid");
     assert_eq!(pins(), format!("{cid} recursive job result: sums\n"));
@@ -171,20 +271,43 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
     world.files("in", 1);
     world.write("out/old", "kept");
     let daemon = world.start("alone", Start::default());
-    let neighbour = crate::common::Daemon::start(world.path("out/repo").as_ref(), &Start::default());
+    let neighbour =
+        crate::common::Daemon::start(world.path("out/repo").as_ref(), &Start::default());
     let input = world.path("in");
     let out = world.path("out");
 
-    assert!(daemon.fails(&["job", "run", "noop", "--over", &input, "-o", &out, "--delete"]).contains("no results"));
     assert!(
-        daemon.fails(&["job", "run", "noop", "--over", &input, "--push", "dataset:a"]).contains("nothing was pushed")
+        daemon
+            .fails(&[
+                "job", "run", "noop", "--over", &input, "-o", &out, "--delete"
+            ])
+            .contains("no results")
+    );
+    assert!(
+        daemon
+            .fails(&[
+                "job",
+                "run",
+                "noop",
+                "--over",
+                &input,
+                "--push",
+                "dataset:a"
+            ])
+            .contains("nothing was pushed")
     );
     world.write("out/job.yaml", "kind: copy\nover: ../in\n");
     let job_file = world.path("out/job.yaml");
-    assert!(daemon.fails(&["job", "run", "--file", &job_file, "-o", &out, "--delete"]).contains("would delete"));
+    assert!(
+        daemon
+            .fails(&["job", "run", "--file", &job_file, "-o", &out, "--delete"])
+            .contains("would delete")
+    );
     assert_eq!(world.read("out/old"), "kept");
 
-    daemon.ok(&["job", "run", "copy", "--over", &input, "-o", &out, "--delete"]);
+    daemon.ok(&[
+        "job", "run", "copy", "--over", &input, "-o", &out, "--delete",
+    ]);
     assert!(neighbour.repo.join("version").exists());
     assert!(!fs::exists(world.path("out/old")).unwrap());
 }

@@ -30,20 +30,38 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
     let (master, mut files) = (&cluster.masters[0], Vec::new());
     master.ok(&["files", "mkdir", "/all"]);
     for number in 0..12 {
-        let (path, holder) = (folder.path().join(number.to_string()), usize::from(number % 3 == 0));
+        let (path, holder) = (
+            folder.path().join(number.to_string()),
+            usize::from(number % 3 == 0),
+        );
         fs::write(&path, format!("file {number}")).unwrap();
-        let cid = cluster.workers[holder].json(&["add", path.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-        master.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/all/{number}")]);
+        let cid = cluster.workers[holder].json(&["add", path.to_str().unwrap()])["cid"]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        master.ok(&[
+            "files",
+            "cp",
+            &format!("/ipfs/{cid}"),
+            &format!("/all/{number}"),
+        ]);
         files.push((cid, holder));
     }
     let all = String::from_utf8(master.ok(&["files", "stat", "--hash", "/all"])).unwrap();
     let verified = master.json(&["job", "run", "verify", "--over", all.trim(), "--chunk", "1"]);
     let report = master.ok(&["cat", &format!("{}/1", verified["cid"].as_str().unwrap())]);
-    assert_eq!(String::from_utf8(report).unwrap(), "{\"bad\":[],\"ok\":true}\n");
-    assert_eq!(master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"], 12);
+    assert_eq!(
+        String::from_utf8(report).unwrap(),
+        "{\"bad\":[],\"ok\":true}\n"
+    );
+    assert_eq!(
+        master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"],
+        12
+    );
     for (cid, holder) in files {
         let request = format!("POST /api/v0/block/stat?offline=true&arg={cid}");
-        let stores = [holder, 1 - holder].map(|worker| http(&cluster.workers[worker], &request, &[], "").0 == 200);
+        let stores = [holder, 1 - holder]
+            .map(|worker| http(&cluster.workers[worker], &request, &[], "").0 == 200);
         assert_eq!(stores, [true, false], "{cid}");
     }
 }
@@ -55,8 +73,17 @@ fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
     daemon.ok(&["files", "mkdir", "-p", "/all/one"]);
     let over = String::from_utf8(daemon.ok(&["files", "stat", "--hash", "/all"])).unwrap();
     for kinds in [&["hsah"][..], &["hash", "--then", "hsah"]] {
-        let said = daemon.fails(&[&["job", "run", "--over", over.trim(), "--parallel", "0"], kinds].concat());
-        assert!(said.contains("no handler for tasks of kind 'hsah'") && said.lines().count() == 1, "{said}");
+        let said = daemon.fails(
+            &[
+                &["job", "run", "--over", over.trim(), "--parallel", "0"],
+                kinds,
+            ]
+            .concat(),
+        );
+        assert!(
+            said.contains("no handler for tasks of kind 'hsah'") && said.lines().count() == 1,
+            "{said}"
+        );
     }
 }
 
@@ -65,14 +92,32 @@ fn a_job_says_what_its_tasks_wait_for() {
     let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
     let master = &cluster.masters[0];
     fs::write(folder.path().join("one"), "one").unwrap();
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    let run = ["--api-url", &master.api, "--timeout", "60s", "job", "run", "hash", "--over", &over, "--needs", "gpu"];
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    let run = [
+        "--api-url",
+        &master.api,
+        "--timeout",
+        "60s",
+        "job",
+        "run",
+        "hash",
+        "--over",
+        &over,
+        "--needs",
+        "gpu",
+    ];
     let mut job = binary().args(run).stderr(Stdio::piped()).spawn().unwrap();
     let said = BufReader::new(job.stderr.take().unwrap()).lines().next();
     job.kill().unwrap();
     job.wait().unwrap();
     let said = said.unwrap().unwrap();
-    assert!(said.contains("no member that runs tasks of kind 'hash' has gpu"), "{said}");
+    assert!(
+        said.contains("no member that runs tasks of kind 'hash' has gpu"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -80,21 +125,53 @@ fn a_job_says_what_its_tasks_wait_for() {
 fn a_job_outlives_its_leader_and_a_worker() {
     const TASKS: usize = 600;
     let (mut cluster, folder) = (Cluster::start(3, 2), tempfile::tempdir().unwrap());
-    (0..TASKS).for_each(|number| fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap());
+    (0..TASKS).for_each(|number| {
+        fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap()
+    });
     let (doomed, author) = (cluster.workers.remove(0), cluster.workers.remove(0));
-    let over = author.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let over = author.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     doomed.ok(&["pin", "add", &over]);
-    let completed = || author.json(&["task", "list", "--state", "completed"])["tasks"].as_array().unwrap().len();
-    let run = ["--api-url", &author.api, "--format", "json", "job", "run", "noop", "--over", &over, "--chunk", "1"];
+    let completed = || {
+        author.json(&["task", "list", "--state", "completed"])["tasks"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    let run = [
+        "--api-url",
+        &author.api,
+        "--format",
+        "json",
+        "job",
+        "run",
+        "noop",
+        "--over",
+        &over,
+        "--chunk",
+        "1",
+    ];
     let job = binary().args(run).stdout(Stdio::piped()).spawn().unwrap();
     eventually("the job runs", || (completed() > 0).then_some(()));
     let status = author.status_when("a leader", |status| status["leader"].is_string());
-    let leader = cluster.masters.iter().position(|master| status["leader"] == master.peer.as_str()).unwrap();
+    let leader = cluster
+        .masters
+        .iter()
+        .position(|master| status["leader"] == master.peer.as_str())
+        .unwrap();
     cluster.masters.remove(leader).kill();
     doomed.kill();
-    let job: serde_json::Value = serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
-    assert!(job["tasks"] == TASKS && job["failed"] == serde_json::json!([]), "{job}");
-    eventually("each task has completed once", || (completed() == TASKS).then_some(()));
+    let job: serde_json::Value =
+        serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
+    assert!(
+        job["tasks"] == TASKS && job["failed"] == serde_json::json!([]),
+        "{job}"
+    );
+    eventually("each task has completed once", || {
+        (completed() == TASKS).then_some(())
+    });
 }
 
 #[test]
@@ -105,27 +182,53 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     let settings = repo.join("slow.yaml");
     fs::write(&settings, "network: {upload: 4KiB}\n").unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
-    let doomed = Daemon::start(&repo, &Start { namespace: &cluster.namespace, extra, ..Start::default() });
+    let doomed = Daemon::start(
+        &repo,
+        &Start {
+            namespace: &cluster.namespace,
+            extra,
+            ..Start::default()
+        },
+    );
     let master = &cluster.masters[0];
-    let takes_tasks = || master.json(&["task", "submit", "noop", "--wait"])["worker"] == doomed.peer;
+    let takes_tasks =
+        || master.json(&["task", "submit", "noop", "--wait"])["worker"] == doomed.peer;
     eventually("the worker is back", || takes_tasks().then_some(()));
-    fs::write(folder.path().join("file"), (0..200_000).map(|n| n.to_string()).collect::<String>()).unwrap();
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    fs::write(
+        folder.path().join("file"),
+        (0..200_000).map(|n| n.to_string()).collect::<String>(),
+    )
+    .unwrap();
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let completed = || {
-        let mut tasks = master.json(&["task", "list", "--state", "completed"])["tasks"].as_array().unwrap().clone();
+        let mut tasks = master.json(&["task", "list", "--state", "completed"])["tasks"]
+            .as_array()
+            .unwrap()
+            .clone();
         tasks.retain(|task| task["kind"] == "car-export");
         tasks
     };
     let run = ["job", "run", "car-export", "--over", &over];
     let mut job = binary();
-    let job =
-        job.args(["--api-url", &master.api, "--format", "json"]).args(run).stdout(Stdio::piped()).spawn().unwrap();
-    assert_eq!(eventually("the task completes", || completed().pop())["worker"], doomed.peer);
+    let job = job
+        .args(["--api-url", &master.api, "--format", "json"])
+        .args(run)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    assert_eq!(
+        eventually("the task completes", || completed().pop())["worker"],
+        doomed.peer
+    );
     let peer = doomed.peer.clone();
     doomed.kill();
     master.ok(&["cluster", "remove", &peer]);
 
-    let job: serde_json::Value = serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
+    let job: serde_json::Value =
+        serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
     assert_eq!(job, master.json(&[&run[..], &["--parallel", "0"]].concat()));
     assert_eq!(completed().len(), 2);
 }
@@ -136,17 +239,35 @@ fn the_results_of_a_job_are_not_announced_but_can_be_read() {
     let (cluster, folder) = (Cluster::start(1, 1), tempfile::tempdir().unwrap());
     let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
     for number in 0..5 {
-        fs::write(folder.path().join(number.to_string()), format!("file {number}")).unwrap();
+        fs::write(
+            folder.path().join(number.to_string()),
+            format!("file {number}"),
+        )
+        .unwrap();
     }
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
-    assert_eq!(master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"], 5);
-    let task = master.json(&["task", "list", "--state", "completed"])["tasks"][0]["id"].as_str().unwrap().to_owned();
-    assert_eq!(cluster.leecher.ok(&["task", "result", &task]).len(), 64 + "  0\n".len());
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    assert_eq!(
+        master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"],
+        5
+    );
+    let task = master.json(&["task", "list", "--state", "completed"])["tasks"][0]["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    assert_eq!(
+        cluster.leecher.ok(&["task", "result", &task]).len(),
+        64 + "  0\n".len()
+    );
 
     master.ok(&["task", "submit", "hash", &over, "--wait"]);
     let announced = eventually("the task's result is announced", || {
         let stat = worker.json(&["provide", "stat"]);
-        stat["announced"].as_u64().filter(|announced| *announced > 0 && stat["queued"] == 0)
+        stat["announced"]
+            .as_u64()
+            .filter(|announced| *announced > 0 && stat["queued"] == 0)
     });
     assert_eq!(announced, 1);
 }

@@ -8,7 +8,10 @@ use super::world::{World, detach, failed, holds, is_collected, text};
 use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role, within};
 
 fn count_tasks(daemon: &Daemon, state: &str) -> usize {
-    daemon.json(&["task", "list", "--state", state])["tasks"].as_array().unwrap().len()
+    daemon.json(&["task", "list", "--state", state])["tasks"]
+        .as_array()
+        .unwrap()
+        .len()
 }
 
 fn until_waiting(daemon: &Daemon, id: &str, words: &str) {
@@ -20,7 +23,10 @@ fn until_waiting(daemon: &Daemon, id: &str, words: &str) {
 }
 
 fn checkpoint(daemon: &Daemon, id: &str) -> Value {
-    holds(daemon, id).into_iter().find(|hold| text(hold, "owner").contains("checkpoint")).unwrap()
+    holds(daemon, id)
+        .into_iter()
+        .find(|hold| text(hold, "owner").contains("checkpoint"))
+        .unwrap()
 }
 
 /// Runs a job in which one of three files fails, and then removes the cause.
@@ -44,13 +50,28 @@ fn garbage_is_collected_while_jobs_wait() {
 
     let id = detach(&master, &["copy", "--over", &input]);
     detach(&master, &["hash", "--over", &input, "--needs", "gpu"]);
-    let run = ["--api-url", &master.api, "job", "run", "copy", "--over", &input];
+    let run = [
+        "--api-url",
+        &master.api,
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &input,
+    ];
     let mut foreground = binary().args(run).stdout(Stdio::null()).spawn().unwrap();
-    eventually("two tasks run", || (count_tasks(&master, "assigned") == 2).then_some(()));
+    eventually("two tasks run", || {
+        (count_tasks(&master, "assigned") == 2).then_some(())
+    });
 
     world.write("garbage", "of no job");
-    let garbage = text(&master.json(&["add", "--pin=false", &world.path("garbage")]), "cid");
-    eventually("the garbage is collected", || is_collected(&master, &garbage).then_some(()));
+    let garbage = text(
+        &master.json(&["add", "--pin=false", &world.path("garbage")]),
+        "cid",
+    );
+    eventually("the garbage is collected", || {
+        is_collected(&master, &garbage).then_some(())
+    });
 
     world.write("open", "");
     assert!(foreground.wait().unwrap().success());
@@ -71,19 +92,30 @@ fn jobs_survive_continuous_garbage_collection() {
         // Also a panic drops the sender.
         let (_running, ended) = mpsc::sync_channel::<()>(0);
         scope.spawn(move || {
-            for api in apis.iter().cycle().take_while(|_| ended.try_recv() == Err(mpsc::TryRecvError::Empty)) {
-                let output = binary().args(["--api-url", api, "repo", "gc"]).output().unwrap();
+            for api in apis
+                .iter()
+                .cycle()
+                .take_while(|_| ended.try_recv() == Err(mpsc::TryRecvError::Empty))
+            {
+                let output = binary()
+                    .args(["--api-url", api, "repo", "gc"])
+                    .output()
+                    .unwrap();
                 assert!(output.status.success(), "{output:?}");
             }
         });
 
-        for over in [&["--over", &world.path("in"), "--glob", "*"][..], &["--over", &world.path("list")]] {
+        for over in [
+            &["--over", &world.path("in"), "--glob", "*"][..],
+            &["--over", &world.path("list")],
+        ] {
             let job = [&["hash", "--then", "copy"], over].concat();
             let id = detach(&leecher, &job);
             let detached = leecher.json(&["job", "wait", &id]);
 
             for (daemon, parallel) in [(&leecher, "8"), (&master, "0")] {
-                let output = daemon.json(&[&["job", "run", "--parallel", parallel], &job[..]].concat());
+                let output =
+                    daemon.json(&[&["job", "run", "--parallel", parallel], &job[..]].concat());
                 assert_eq!(output["cid"], detached["cid"]);
             }
         }
@@ -97,16 +129,24 @@ fn a_checkpoint_outlasts_the_absence_of_its_holder() {
     let master = world.master();
     master.ok(&["cluster", "config", "set", "pins.target_copies", "1"]);
     let worker = world.join(&master, "worker", "worker");
-    master.status_when("the worker is alive", |now| with_role(now, "worker").iter().any(|m| m["state"] == "alive"));
+    master.status_when("the worker is alive", |now| {
+        with_role(now, "worker")
+            .iter()
+            .any(|m| m["state"] == "alive")
+    });
     let id = failed_job(&world, &master);
     let root = text(&checkpoint(&master, &id), "cid");
-    eventually("only the worker has the checkpoint", || is_collected(&master, &root).then_some(()));
+    eventually("only the worker has the checkpoint", || {
+        is_collected(&master, &root).then_some(())
+    });
     worker.kill();
 
     master.ok(&["job", "retry", &id]);
     until_waiting(&master, &id, "The last attempt failed");
     master.ok(&["job", "cancel", &id]);
-    eventually("the job is cleaned up", || checkpoint(&master, &id)["expires_ms"].as_u64());
+    eventually("the job is cleaned up", || {
+        checkpoint(&master, &id)["expires_ms"].as_u64()
+    });
     assert_eq!(checkpoint(&master, &id)["cid"], root);
 
     master.ok(&["job", "retry", &id]);
@@ -120,14 +160,29 @@ fn a_job_whose_checkpoint_is_lost_waits_until_it_is_retried_from_scratch() {
     let world = World::new();
     let master = world.master();
     let id = failed_job(&world, &master);
-    eventually("the job is cleaned up", || checkpoint(&master, &id)["expires_ms"].as_u64());
+    eventually("the job is cleaned up", || {
+        checkpoint(&master, &id)["expires_ms"].as_u64()
+    });
     let hold = checkpoint(&master, &id);
-    master.ok(&["cluster", "pin", "rm", "--owner", &text(&hold, "owner"), "--all"]);
-    eventually("the checkpoint is lost", || is_collected(&master, &text(&hold, "cid")).then_some(()));
+    master.ok(&[
+        "cluster",
+        "pin",
+        "rm",
+        "--owner",
+        &text(&hold, "owner"),
+        "--all",
+    ]);
+    eventually("the checkpoint is lost", || {
+        is_collected(&master, &text(&hold, "cid")).then_some(())
+    });
 
     master.ok(&["job", "retry", &id]);
     until_waiting(&master, &id, "--from-scratch");
-    assert!(master.fails(&["job", "retry", &id, "--from-scratch"]).contains("job cancel"));
+    assert!(
+        master
+            .fails(&["job", "retry", &id, "--from-scratch"])
+            .contains("job cancel")
+    );
 
     master.ok(&["job", "cancel", &id]);
     master.ok(&["job", "retry", &id, "--from-scratch"]);
@@ -140,18 +195,45 @@ fn the_next_leader_finishes_a_cancel() {
     let world = World::new();
     world.files("in", 200);
     let master = world.master();
-    let id = detach(&master, &["hash", "--over", &world.add(&master), "--chunk", "1", "--needs", "gpu"]);
+    let id = detach(
+        &master,
+        &[
+            "hash",
+            "--over",
+            &world.add(&master),
+            "--chunk",
+            "1",
+            "--needs",
+            "gpu",
+        ],
+    );
     eventually("all tasks are submitted", || {
-        let (_, _, last) = http(&master, &format!("GET /api/v2/jobs/tasks?id={id}&after=199"), &[], "");
+        let (_, _, last) = http(
+            &master,
+            &format!("GET /api/v2/jobs/tasks?id={id}&after=199"),
+            &[],
+            "",
+        );
         last.contains("pending").then_some(())
     });
 
-    assert_eq!(http(&master, &format!("POST /api/v2/jobs/cancel?id={id}"), &[], "").0, 200);
+    assert_eq!(
+        http(
+            &master,
+            &format!("POST /api/v2/jobs/cancel?id={id}"),
+            &[],
+            ""
+        )
+        .0,
+        200
+    );
     master.kill();
 
     let master = world.start("master", Start::default());
     assert_eq!(master.json(&["job", "status", &id])["state"], "cancelled");
-    eventually("its tasks end", || (count_tasks(&master, "pending") == 0).then_some(()));
+    eventually("its tasks end", || {
+        (count_tasks(&master, "pending") == 0).then_some(())
+    });
 }
 
 #[test]
@@ -161,16 +243,29 @@ fn jobs_of_a_released_build_continue_and_never_expire() {
     };
     let world = World::new();
     world.write("in/a", "wait here\n");
-    let old = world.start("master", Start { program: &released, ..Start::default() });
+    let old = world.start(
+        "master",
+        Start {
+            program: &released,
+            ..Start::default()
+        },
+    );
     old.ok(&["cluster", "init"]);
     let input = world.add(&old);
 
     // A member of this build submits to the old leader.
     let leecher = world.join(&old, "leecher", "leecher");
     let token = world.tasks_token(&leecher, "ci");
-    let ended = detach(&leecher, &["hash", "--over", &input, "--api-token-file", &token]);
+    let ended = detach(
+        &leecher,
+        &["hash", "--over", &input, "--api-token-file", &token],
+    );
     leecher.ok(&["job", "wait", &ended]);
-    assert!(leecher.fails(&["job", "rm", &ended]).contains("earlier release"));
+    assert!(
+        leecher
+            .fails(&["job", "rm", &ended])
+            .contains("earlier release")
+    );
     let running = detach(&old, &["copy", "--over", &input]);
     old.stop();
 
@@ -179,13 +274,23 @@ fn jobs_of_a_released_build_continue_and_never_expire() {
     world.write("open", "");
     master.ok(&["job", "wait", &running, "--timeout", "120s"]);
     let new = detach(&master, &["hash", "--over", &input]);
-    eventually("a new job expires", || holds(&master, &new).is_empty().then_some(()));
+    eventually("a new job expires", || {
+        holds(&master, &new).is_empty().then_some(())
+    });
 
     for id in [ended, running] {
         let job = master.json(&["job", "status", &id]);
         let kept = holds(&master, &id);
-        assert!(kept.iter().any(|hold| hold["cid"] == job["cid"]), "{kept:?}");
-        assert!(kept.iter().chain([&job]).all(|item| item["expires_ms"].is_null()), "{kept:?} {job}");
+        assert!(
+            kept.iter().any(|hold| hold["cid"] == job["cid"]),
+            "{kept:?}"
+        );
+        assert!(
+            kept.iter()
+                .chain([&job])
+                .all(|item| item["expires_ms"].is_null()),
+            "{kept:?} {job}"
+        );
 
         master.ok(&["job", "rm", &id]);
         assert!(holds(&master, &id).is_empty());

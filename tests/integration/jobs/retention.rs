@@ -29,19 +29,28 @@ fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
 
     master.ok(&["job", "cancel", &id]);
     let job = master.json(&["job", "status", &id]);
-    let days = (job["expires_ms"].as_u64().unwrap() - job["created_ms"].as_u64().unwrap()) / 86_400_000;
+    let days =
+        (job["expires_ms"].as_u64().unwrap() - job["created_ms"].as_u64().unwrap()) / 86_400_000;
     assert_eq!(days, 30);
     eventually("input and checkpoint have that date", || {
-        let dated = holds(&master, &id).into_iter().filter(|hold| hold["expires_ms"] == job["expires_ms"]);
+        let dated = holds(&master, &id)
+            .into_iter()
+            .filter(|hold| hold["expires_ms"] == job["expires_ms"]);
         (dated.count() == 2).then_some(())
     });
 
     master.ok(&["job", "retry", &id]);
-    assert!(holds(&master, &id).iter().all(|hold| hold["expires_ms"].is_null()));
+    assert!(
+        holds(&master, &id)
+            .iter()
+            .all(|hold| hold["expires_ms"].is_null())
+    );
 
     set(&master, "jobs.retention", "1s");
     world.write("open", "");
-    eventually("the job expires", || holds(&master, &id).is_empty().then_some(()));
+    eventually("the job expires", || {
+        holds(&master, &id).is_empty().then_some(())
+    });
     assert_eq!(master.json(&["job", "list"])["jobs"], json!([]));
 }
 
@@ -53,26 +62,55 @@ fn a_job_is_removed_by_its_submitter_or_a_master() {
     let leecher = world.join(&master, "leecher", "leecher");
     let input = world.add(&master);
     let [ann, bob] = ["ann", "bob"].map(|name| world.tasks_token(&master, name));
-    let of_ann = completed(&master, &["hash", "--over", &input, "--api-token-file", &ann]);
-    let [first, second] = ["hash", "copy"].map(|kind| completed(&leecher, &[kind, "--over", &input]));
+    let of_ann = completed(
+        &master,
+        &["hash", "--over", &input, "--api-token-file", &ann],
+    );
+    let [first, second] =
+        ["hash", "copy"].map(|kind| completed(&leecher, &[kind, "--over", &input]));
 
     let result = text(&master.json(&["job", "status", &first]), "cid");
     let shown = String::from_utf8(master.ok(&["job", "status", &first])).unwrap();
-    assert!(shown.contains(&format!("cluster pin add {result}")), "{shown}");
+    assert!(
+        shown.contains(&format!("cluster pin add {result}")),
+        "{shown}"
+    );
     master.ok(&["cluster", "pin", "add", &result]);
 
-    assert!(leecher.fails(&["job", "rm", &of_ann]).contains("only that node or a master"));
-    assert!(master.fails(&["job", "rm", &of_ann, "--api-token-file", &bob]).contains("did not submit"));
+    assert!(
+        leecher
+            .fails(&["job", "rm", &of_ann])
+            .contains("only that node or a master")
+    );
+    assert!(
+        master
+            .fails(&["job", "rm", &of_ann, "--api-token-file", &bob])
+            .contains("did not submit")
+    );
     let namesake = world.tasks_token(&leecher, "ann");
-    assert!(leecher.fails(&["job", "rm", &of_ann, "--api-token-file", &namesake]).contains("did not submit"));
+    assert!(
+        leecher
+            .fails(&["job", "rm", &of_ann, "--api-token-file", &namesake])
+            .contains("did not submit")
+    );
 
     // As an earlier release leaves it behind when it deletes a record.
     let orphan = "abcdefghijklmnop";
-    master.ok(&["cluster", "pin", "add", &input, "--owner", &format!("job:{orphan}")]);
+    master.ok(&[
+        "cluster",
+        "pin",
+        "add",
+        &input,
+        "--owner",
+        &format!("job:{orphan}"),
+    ]);
 
     master.ok(&["job", "rm", &of_ann, "--api-token-file", &ann]);
     leecher.ok(&["job", "rm", &first]);
-    assert_eq!(master.json(&["job", "rm", &second, orphan])["removed"], json!([second, orphan]));
+    assert_eq!(
+        master.json(&["job", "rm", &second, orphan])["removed"],
+        json!([second, orphan])
+    );
     assert!(master.fails(&["job", "rm", &second]).contains("no job"));
     assert!(holds(&master, "").is_empty());
     master.ok(&["cluster", "pin", "status", &result]);
@@ -83,17 +121,36 @@ fn the_blocks_of_a_removed_job_are_reclaimed() {
     let world = World::new();
     world.files("in", 2);
     let env = vec![("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s")];
-    let master = world.start("master", Start { env, ..Start::default() });
+    let master = world.start(
+        "master",
+        Start {
+            env,
+            ..Start::default()
+        },
+    );
     master.ok(&["cluster", "init"]);
     let leecher = world.join(&master, "leecher", "leecher");
     let id = completed(&leecher, &["hash", "--over", &world.path("in")]);
 
-    let roots: Vec<_> = holds(&master, &id).iter().map(|hold| text(hold, "cid")).collect();
-    let is_stored = |root: &String| master.run(&["block", "stat", "--offline", root]).status.success();
-    assert!(roots.len() == 3 && roots.iter().all(is_stored), "input, result and checkpoint: {roots:?}");
+    let roots: Vec<_> = holds(&master, &id)
+        .iter()
+        .map(|hold| text(hold, "cid"))
+        .collect();
+    let is_stored = |root: &String| {
+        master
+            .run(&["block", "stat", "--offline", root])
+            .status
+            .success()
+    };
+    assert!(
+        roots.len() == 3 && roots.iter().all(is_stored),
+        "input, result and checkpoint: {roots:?}"
+    );
 
     leecher.ok(&["job", "rm", &id]);
-    eventually("they are reclaimed", || (!roots.iter().any(is_stored)).then_some(()));
+    eventually("they are reclaimed", || {
+        (!roots.iter().any(is_stored)).then_some(())
+    });
 }
 
 #[test]
@@ -108,7 +165,13 @@ fn a_leechers_quota_counts_real_bytes_of_inputs() {
     let large = text(&leecher.json(&["add", &world.path("large")]), "cid");
     let folder = json!({"Data": {"/": {"bytes": "CAE"}}, "Links": [{"Hash": {"/": large}, "Name": "a", "Tsize": 1}]});
     world.write("folder.json", folder.to_string());
-    let stored = leecher.json(&["dag", "put", "--store-codec", "dag-pb", &world.path("folder.json")]);
+    let stored = leecher.json(&[
+        "dag",
+        "put",
+        "--store-codec",
+        "dag-pb",
+        &world.path("folder.json"),
+    ]);
     let input = stored["cids"][0].as_str().unwrap().to_owned();
     assert!(refusal(&leecher, &["hash", "--over", &input]).contains("jobs.quota"));
     assert!(holds(&master, "").is_empty());
@@ -116,7 +179,12 @@ fn a_leechers_quota_counts_real_bytes_of_inputs() {
     // An input that the cluster pins anyway costs nothing, and the job does not prolong its life.
     master.ok(&["cluster", "pin", "add", &input, "--wait"]);
     let id = completed(&leecher, &["hash", "--over", &input]);
-    eventually("the input is released", || holds(&master, &id).iter().all(|hold| hold["cid"] != input).then_some(()));
+    eventually("the input is released", || {
+        holds(&master, &id)
+            .iter()
+            .all(|hold| hold["cid"] != input)
+            .then_some(())
+    });
 }
 
 #[test]
@@ -156,7 +224,9 @@ fn an_archived_job_outlasts_the_leader_and_can_be_retried() {
     // Both are archived before the later one expires.
     set(&master, "jobs.retention", "20s");
     let later = completed(&master, &["hash", "--over", &input]);
-    eventually("the later job expires", || holds(&master, &later).is_empty().then_some(()));
+    eventually("the later job expires", || {
+        holds(&master, &later).is_empty().then_some(())
+    });
 
     master.kill();
     let master = world.start("master", Start::default());

@@ -8,14 +8,38 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
     let world = World::new();
     world.files("in/deep", 199);
     let master = world.master();
-    let run = ["job", "run", "copy", "--over", &world.path("in"), "--glob", "*", "--reuse"];
-    assert_eq!((master.json(&run)["reused"].as_u64(), world.processed().len()), (Some(0), 199));
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &world.path("in"),
+        "--glob",
+        "*",
+        "--reuse",
+    ];
+    assert_eq!(
+        (
+            master.json(&run)["reused"].as_u64(),
+            world.processed().len()
+        ),
+        (Some(0), 199)
+    );
     let summary = String::from_utf8(master.ok(&run)).unwrap();
-    assert!(summary.contains("199 of them reused") && world.processed().is_empty(), "{summary}");
+    assert!(
+        summary.contains("199 of them reused") && world.processed().is_empty(),
+        "{summary}"
+    );
     world.write("in/deep/0", "the new first\n");
     world.write("in/deep/100", "changed\n");
-    let (job, again) = (world.join(&master, "leecher", "leecher").json(&run), world.processed());
-    assert!((2..=8).contains(&again.len()) && job["reused"] == 200 - again.len(), "{again:?} {job}");
+    let (job, again) = (
+        world.join(&master, "leecher", "leecher").json(&run),
+        world.processed(),
+    );
+    assert!(
+        (2..=8).contains(&again.len()) && job["reused"] == 200 - again.len(),
+        "{again:?} {job}"
+    );
     assert_eq!(job["cid"], world.add(&master));
 }
 
@@ -25,10 +49,26 @@ fn another_program_parameter_or_shared_entry_is_other_work() {
         let world = World::new();
         world.files("in", 3);
         let master = world.master();
-        let run = ["job", "run", "copy", "--over", &world.path("in"), "--parallel", place];
-        let reused = |more: &[&str]| master.json(&[&run[..], more].concat())["reused"].as_u64().unwrap();
+        let run = [
+            "job",
+            "run",
+            "copy",
+            "--over",
+            &world.path("in"),
+            "--parallel",
+            place,
+        ];
+        let reused = |more: &[&str]| {
+            master.json(&[&run[..], more].concat())["reused"]
+                .as_u64()
+                .unwrap()
+        };
         let with = format!("more={}", world.path("in/000"));
-        for more in [&["--reuse"][..], &["--reuse", "--param", "a=1"], &["--reuse", "--with", &with]] {
+        for more in [
+            &["--reuse"][..],
+            &["--reuse", "--param", "a=1"],
+            &["--reuse", "--with", &with],
+        ] {
             assert_eq!([reused(more), reused(more)], [0, 3], "{more:?}");
         }
         assert_eq!(reused(&[]), 0);
@@ -43,13 +83,35 @@ fn an_interrupted_job_keeps_its_completed_work() {
     world.files("in", 5);
     world.write("in/last", "wait here\n");
     let master = world.master();
-    let run = ["job", "run", "copy", "--over", &world.path("in"), "--reuse", "--parallel", "1"];
-    let mut job = binary().args(["--api-url", &master.api]).args(run).spawn().unwrap();
-    let count = |state| master.json(&["task", "list", "--state", state])["tasks"].as_array().unwrap().len();
-    eventually("the last task runs", || (count("completed") == 5 && count("assigned") == 1).then_some(()));
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--over",
+        &world.path("in"),
+        "--reuse",
+        "--parallel",
+        "1",
+    ];
+    let mut job = binary()
+        .args(["--api-url", &master.api])
+        .args(run)
+        .spawn()
+        .unwrap();
+    let count = |state| {
+        master.json(&["task", "list", "--state", state])["tasks"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    eventually("the last task runs", || {
+        (count("completed") == 5 && count("assigned") == 1).then_some(())
+    });
     job.kill().unwrap();
     job.wait().unwrap();
-    eventually("it is cancelled", || (count("cancelled") == 1).then_some(()));
+    eventually("it is cancelled", || {
+        (count("cancelled") == 1).then_some(())
+    });
     world.write("open", "");
     assert_eq!(master.json(&run)["reused"], 5);
 }
@@ -58,9 +120,20 @@ fn an_interrupted_job_keeps_its_completed_work() {
 fn a_deterministic_handler_needs_no_flag_and_a_collected_result_is_a_miss() {
     let world = World::new();
     world.files("in", 3);
-    world
-        .write("settings.yaml", "tasks: {handlers: {count: {command: [wc, -c], deterministic: true, sandbox: false}}}");
-    let run = ["job", "run", "count", "--each", "--over", &world.path("in"), "--parallel", "0"];
+    world.write(
+        "settings.yaml",
+        "tasks: {handlers: {count: {command: [wc, -c], deterministic: true, sandbox: false}}}",
+    );
+    let run = [
+        "job",
+        "run",
+        "count",
+        "--each",
+        "--over",
+        &world.path("in"),
+        "--parallel",
+        "0",
+    ];
     let daemon = world.start("alone", Default::default());
     let first = daemon.json(&run);
     daemon.stop();

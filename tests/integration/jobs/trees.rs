@@ -58,12 +58,18 @@ fn grow(root: &Path, below: &Path, complete: &mut Vec<PathBuf>, random: &mut Ran
 
     let mut names = NAMES.to_vec();
     for _ in 0..count {
-        let path = below.join(OsStr::from_bytes(names.swap_remove(random.below(names.len() as u64) as usize)));
+        let path = below.join(OsStr::from_bytes(
+            names.swap_remove(random.below(names.len() as u64) as usize),
+        ));
         match random.below(3) {
             0 if depth < 3 => grow(root, &path, complete, random),
             1 => {
                 let target = &complete[random.below(complete.len() as u64) as usize];
-                symlink(Path::new(&"../".repeat(depth)).join(target), root.join(&path)).unwrap();
+                symlink(
+                    Path::new(&"../".repeat(depth)).join(target),
+                    root.join(&path),
+                )
+                .unwrap();
             }
             _ => fs::write(root.join(&path), "text\n".repeat(random.below(4) as usize)).unwrap(),
         }
@@ -77,7 +83,11 @@ fn read(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let name = PathBuf::from(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            found.extend(read(&entry.path()).into_iter().map(|(path, content)| (name.join(path), content)));
+            found.extend(
+                read(&entry.path())
+                    .into_iter()
+                    .map(|(path, content)| (name.join(path), content)),
+            );
         }
         found.insert(name, fs::read(entry.path()).ok());
     }
@@ -85,12 +95,26 @@ fn read(folder: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 }
 
 /// The output of `script` over a plain copy of `tree`.
-fn local_loop(world: &World, tree: &str, script: &str, with_hidden: bool) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
+fn local_loop(
+    world: &World,
+    tree: &str,
+    script: &str,
+    with_hidden: bool,
+) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let folder = tempfile::tempdir_in(world.path("")).unwrap();
-    let prune = if with_hidden { "" } else { "find input -name '.*' ! -name .zarray -prune -exec rm -r {} +" };
+    let prune = if with_hidden {
+        ""
+    } else {
+        "find input -name '.*' ! -name .zarray -prune -exec rm -r {} +"
+    };
     let script = format!("mkdir output\ncp -RL '{tree}' input\n{prune}\n{script}");
 
-    let status = Command::new("sh").args(["-ec", &script]).env("LC_ALL", "C").current_dir(&folder).status().unwrap();
+    let status = Command::new("sh")
+        .args(["-ec", &script])
+        .env("LC_ALL", "C")
+        .current_dir(&folder)
+        .status()
+        .unwrap();
     assert!(status.success());
     read(&folder.path().join("output"))
 }
@@ -98,13 +122,22 @@ fn local_loop(world: &World, tree: &str, script: &str, with_hidden: bool) -> BTr
 fn check_tree(world: &World, master: &Daemon, round: usize, random: &mut Random) {
     let tree = world.path(&format!("tree-{round}"));
     world.write(&format!("tree-{round}/first"), round.to_string());
-    grow(Path::new(&tree), Path::new(""), &mut vec!["first".into()], random);
+    grow(
+        Path::new(&tree),
+        Path::new(""),
+        &mut vec!["first".into()],
+        random,
+    );
     let stored = text(&master.json(&["add", "-r", "-H", &tree]), "cid");
 
     for (kind, script) in [(&["each", "--each"][..], LOOP), (&["whole"], WHOLE)] {
         let all = local_loop(world, &tree, script, true);
         let visible = local_loop(world, &tree, script, false);
-        let mut inputs = [(vec![stored.as_str()], &all), (vec![&tree, "-H"], &all), (vec![&tree], &visible)];
+        let mut inputs = [
+            (vec![stored.as_str()], &all),
+            (vec![&tree, "-H"], &all),
+            (vec![&tree], &visible),
+        ];
         inputs.rotate_left(random.below(3) as usize);
 
         let modes = [(false, false), (true, false), (true, true), (false, true)];
@@ -118,9 +151,16 @@ fn check_tree(world: &World, master: &Daemon, round: usize, random: &mut Random)
                 master.ok(&["job", "wait", &detach(master, &args), "-o", out]);
             } else {
                 let job = master.json(&[&["job", "run", "-o", out], &args[..]].concat());
-                assert!(**expected == all || job["notes"].to_string().contains("left out hidden"), "{job}");
+                assert!(
+                    **expected == all || job["notes"].to_string().contains("left out hidden"),
+                    "{job}"
+                );
             }
-            assert_eq!(read(folder.path()), **expected, "{args:?}, detached: {detaches}");
+            assert_eq!(
+                read(folder.path()),
+                **expected,
+                "{args:?}, detached: {detaches}"
+            );
         }
     }
 }
@@ -130,7 +170,10 @@ fn check_trees(count: usize) {
     world.write("each", EACH);
     world.write("whole", WHOLE);
     let handlers = ["each", "whole"].map(|kind| format!("{kind}=/bin/sh {}", world.path(kind)));
-    world.write("settings.yaml", format!("tasks: {{parallel: 8, handlers: {handlers:?}}}"));
+    world.write(
+        "settings.yaml",
+        format!("tasks: {{parallel: 8, handlers: {handlers:?}}}"),
+    );
 
     let master = world.master();
     let mut random = Random::new();

@@ -10,7 +10,12 @@ fn latest(daemon: &Daemon, name: &str) -> Value {
 }
 
 fn sources(version: &Value) -> Vec<&str> {
-    version["sources"].as_array().unwrap().iter().filter_map(|source| source["reference"].as_str()).collect()
+    version["sources"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|source| source["reference"].as_str())
+        .collect()
 }
 
 #[test]
@@ -22,19 +27,60 @@ fn a_job_reads_versions_and_pushes_its_result() {
         daemon.ok(&["dataset", "push", "acme/photos", &world.path("in")]);
     }
     world.write("weights", "0.5");
-    daemon.ok(&["model", "push", "clip", &world.path("weights"), "--alias", "production"]);
+    daemon.ok(&[
+        "model",
+        "push",
+        "clip",
+        &world.path("weights"),
+        "--alias",
+        "production",
+    ]);
 
-    let run = ["job", "run", "copy", "--with", "model=model:clip@production/weights", "--param", "size=2"];
-    for (over, content, number) in [("dataset:acme/photos@1/train", "one", 1), ("dataset:acme/photos/train", "two", 2)]
-    {
-        let job =
-            daemon.json(&[&run[..], &["--over", over, "--push", "dataset:thumbs", "-o", &world.path("out")]].concat());
-        assert_eq!([world.read("out/a@2x"), world.read("out/model")], [content, "0.5"]);
+    let run = [
+        "job",
+        "run",
+        "copy",
+        "--with",
+        "model=model:clip@production/weights",
+        "--param",
+        "size=2",
+    ];
+    for (over, content, number) in [
+        ("dataset:acme/photos@1/train", "one", 1),
+        ("dataset:acme/photos/train", "two", 2),
+    ] {
+        let job = daemon.json(
+            &[
+                &run[..],
+                &[
+                    "--over",
+                    over,
+                    "--push",
+                    "dataset:thumbs",
+                    "-o",
+                    &world.path("out"),
+                ],
+            ]
+            .concat(),
+        );
+        assert_eq!(
+            [world.read("out/a@2x"), world.read("out/model")],
+            [content, "0.5"]
+        );
 
         let version = latest(&daemon, "thumbs");
         assert_eq!(job["pushed"], format!("dataset:thumbs@{number}"));
-        assert_eq!((&version["cid"], &version["params"]), (&job["cid"], &json!({"size": "2"})));
-        assert_eq!(sources(&version), [format!("dataset:acme/photos@{number}").as_str(), "model:clip@1"]);
+        assert_eq!(
+            (&version["cid"], &version["params"]),
+            (&job["cid"], &json!({"size": "2"}))
+        );
+        assert_eq!(
+            sources(&version),
+            [
+                format!("dataset:acme/photos@{number}").as_str(),
+                "model:clip@1"
+            ]
+        );
     }
 
     world.processed();
@@ -46,12 +92,29 @@ fn a_job_reads_versions_and_pushes_its_result() {
         ("dataset:acme/photos", "dataset:thumbs@3", "is no name"),
     ] {
         let said = daemon.fails(&["job", "run", "copy", "--over", over, "--push", push]);
-        assert!(said.contains(error) && world.processed().is_empty(), "{said}");
+        assert!(
+            said.contains(error) && world.processed().is_empty(),
+            "{said}"
+        );
     }
 
     world.write("in/bad", "bad file\n");
-    let job = failed(&daemon, &["job", "run", "copy", "--over", &world.path("in"), "--push", "dataset:thumbs"]);
-    assert!(job["notes"].to_string().contains("nothing was pushed"), "{job}");
+    let job = failed(
+        &daemon,
+        &[
+            "job",
+            "run",
+            "copy",
+            "--over",
+            &world.path("in"),
+            "--push",
+            "dataset:thumbs",
+        ],
+    );
+    assert!(
+        job["notes"].to_string().contains("nothing was pushed"),
+        "{job}"
+    );
     assert_eq!(latest(&daemon, "thumbs")["version"], 2);
 }
 
@@ -60,10 +123,18 @@ fn a_detached_job_pushes_once_it_completes_with_the_version_that_it_was_given() 
     let world = World::new();
     world.write("in/a", "bad file\n");
     let master = world.master();
-    master.status_when("the registry is a table", |status| status["feature_level"].as_u64() >= Some(6));
+    master.status_when("the registry is a table", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
     let first = master.json(&["dataset", "push", "photos", &world.path("in")]);
 
-    let job = ["copy", "--over", "dataset:photos", "--push", "dataset:thumbs"];
+    let job = [
+        "copy",
+        "--over",
+        "dataset:photos",
+        "--push",
+        "dataset:thumbs",
+    ];
     let id = detach(&master, &job);
     assert!(failed(&master, &["job", "wait", &id])["pushed"].is_null());
     master.fails(&["dataset", "log", "thumbs"]);
@@ -72,15 +143,35 @@ fn a_detached_job_pushes_once_it_completes_with_the_version_that_it_was_given() 
     master.ok(&["dataset", "push", "photos", &world.path("in")]);
     world.write("fixed", "");
     master.ok(&["job", "retry", &id]);
-    assert_eq!(master.json(&["job", "wait", &id])["pushed"], "dataset:thumbs@1");
+    assert_eq!(
+        master.json(&["job", "wait", &id])["pushed"],
+        "dataset:thumbs@1"
+    );
 
     let version = latest(&master, "thumbs");
-    assert_eq!((&version["cid"], sources(&version)), (&first["cid"], vec!["dataset:photos@1"]));
+    assert_eq!(
+        (&version["cid"], sources(&version)),
+        (&first["cid"], vec!["dataset:photos@1"])
+    );
 
     // The leader does not lend its right to push.
-    let submit =
-        ["job", "run", "--detach", "copy", "--over", first["cid"].as_str().unwrap(), "--push", "dataset:thumbs"];
-    let said = master.fails(&[&submit[..], &["--api-token-file", &world.tasks_token(&master, "ci")]].concat());
+    let submit = [
+        "job",
+        "run",
+        "--detach",
+        "copy",
+        "--over",
+        first["cid"].as_str().unwrap(),
+        "--push",
+        "dataset:thumbs",
+    ];
+    let said = master.fails(
+        &[
+            &submit[..],
+            &["--api-token-file", &world.tasks_token(&master, "ci")],
+        ]
+        .concat(),
+    );
     assert!(said.contains("write"), "{said}");
     let said = world.join(&master, "leecher", "leecher").fails(&submit);
     assert!(said.contains("a leecher only reads"), "{said}");

@@ -35,7 +35,10 @@ impl World {
         world.write("program.sh", PROGRAM);
         let handlers = ["copy", "again", "total", "params"]
             .map(|kind| format!("{kind}=/bin/sh {} {kind}", world.path("program.sh")));
-        world.write("settings.yaml", format!("tasks: {{parallel: 4, handlers: {handlers:?}}}"));
+        world.write(
+            "settings.yaml",
+            format!("tasks: {{parallel: 4, handlers: {handlers:?}}}"),
+        );
         world
     }
 
@@ -55,7 +58,9 @@ impl World {
 
     /// Writes the files `000`, `001`, … into a folder.
     pub fn files(&self, folder: &str, count: usize) {
-        (0..count).for_each(|number| self.write(&format!("{folder}/{number:03}"), format!("file {number}\n")));
+        (0..count).for_each(|number| {
+            self.write(&format!("{folder}/{number:03}"), format!("file {number}\n"))
+        });
     }
 
     /// The files that `copy` has processed since the last call.
@@ -68,7 +73,13 @@ impl World {
 
     pub fn start(&self, name: &str, start: Start) -> Daemon {
         let settings = self.path("settings.yaml");
-        Daemon::start(&self.0.path().join(name), &Start { extra: vec!["--config", &settings], ..start })
+        Daemon::start(
+            &self.0.path().join(name),
+            &Start {
+                extra: vec!["--config", &settings],
+                ..start
+            },
+        )
     }
 
     pub fn master(&self) -> Daemon {
@@ -78,14 +89,29 @@ impl World {
     }
 
     pub fn join(&self, master: &Daemon, name: &str, role: &str) -> Daemon {
-        let token = text(&master.json(&["cluster", "token", "create", "--role", role]), "token");
-        self.start(name, Start { join: Some((&master.address(), &token, role)), ..Start::default() })
+        let token = text(
+            &master.json(&["cluster", "token", "create", "--role", role]),
+            "token",
+        );
+        self.start(
+            name,
+            Start {
+                join: Some((&master.address(), &token, role)),
+                ..Start::default()
+            },
+        )
     }
 
     /// Creates a token with the scopes `read` and `tasks`; returns the path of its file.
     pub fn tasks_token(&self, daemon: &Daemon, name: &str) -> String {
         let file = format!("{}-{name}", daemon.peer);
-        self.write(&file, text(&daemon.json(&["auth", "create", name, "--scope", "read,tasks"]), "token"));
+        self.write(
+            &file,
+            text(
+                &daemon.json(&["auth", "create", name, "--scope", "read,tasks"]),
+                "token",
+            ),
+        );
         self.path(&file)
     }
 
@@ -96,7 +122,10 @@ impl World {
 }
 
 pub fn text(value: &Value, key: &str) -> String {
-    value[key].as_str().unwrap_or_else(|| panic!("no {key}: {value}")).to_owned()
+    value[key]
+        .as_str()
+        .unwrap_or_else(|| panic!("no {key}: {value}"))
+        .to_owned()
 }
 
 /// The JSON of a command that fails.
@@ -107,22 +136,35 @@ pub fn failed(daemon: &Daemon, args: &[&str]) -> Value {
 }
 
 pub fn failed_entries(job: &Value) -> Vec<&str> {
-    let entries = job["failed"].as_array().unwrap().iter().flat_map(|task| task["entries"].as_array().unwrap());
+    let entries = job["failed"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .flat_map(|task| task["entries"].as_array().unwrap());
     entries.map(|name| name.as_str().unwrap()).collect()
 }
 
 /// Submits a detached job; returns its ID.
 pub fn detach(daemon: &Daemon, args: &[&str]) -> String {
-    text(&daemon.json(&[&["job", "run", "--detach"], args].concat()), "id")
+    text(
+        &daemon.json(&[&["job", "run", "--detach"], args].concat()),
+        "id",
+    )
 }
 
 /// The cluster's holds for a job, or with an empty ID for all jobs.
 pub fn holds(daemon: &Daemon, id: &str) -> Vec<Value> {
-    daemon.json(&["cluster", "pin", "ls", "--owner", &format!("job:{id}*")])["pins"].as_array().unwrap().clone()
+    daemon.json(&["cluster", "pin", "ls", "--owner", &format!("job:{id}*")])["pins"]
+        .as_array()
+        .unwrap()
+        .clone()
 }
 
 /// Whether a block is gone after a garbage collection.
 pub fn is_collected(daemon: &Daemon, cid: &str) -> bool {
     daemon.ok(&["repo", "gc"]);
-    !daemon.run(&["block", "stat", "--offline", cid]).status.success()
+    !daemon
+        .run(&["block", "stat", "--offline", cid])
+        .status
+        .success()
 }

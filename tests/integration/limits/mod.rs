@@ -25,9 +25,15 @@ fn base58(bytes: usize) -> String {
 #[test]
 fn the_longest_cid_is_read_in_every_base() {
     let largest_code = u64::MAX >> 1;
-    let cid = Cid::new_v1(largest_code, Multihash::wrap(largest_code, &[0xff; 128]).unwrap());
+    let cid = Cid::new_v1(
+        largest_code,
+        Multihash::wrap(largest_code, &[0xff; 128]).unwrap(),
+    );
 
-    for (name, base) in ipfs_kit::dag::cids::BASES.iter().filter(|(name, _)| *name != "identity") {
+    for (name, base) in ipfs_kit::dag::cids::BASES
+        .iter()
+        .filter(|(name, _)| *name != "identity")
+    {
         let text = multibase::encode(*base, cid.to_bytes());
         assert_eq!(ipfs_kit::base::cid::decode_text(&text), Ok(cid), "{name}");
     }
@@ -39,15 +45,40 @@ fn input_over_a_limit_is_refused_by_name() {
     let post = |route: String| Request::api("POST", &format!("/api/v0/{route}"));
 
     for (request, message) in [
-        (post(format!("cid/inspect?arg={}", base58(1201))), "longer than 1200 bytes"),
-        (post(format!("swarm/connect?arg=/p2p/{}", base58(2044))), "longer than 2048 bytes"),
-        (post(format!("cid/format?arg={EMPTY_DIR}&f={}", "%25s".repeat(129))), "longer than 256 bytes"),
-        (post(format!("refs?arg={EMPTY_DIR}&format={}", "x".repeat(257))), "longer than 256 bytes"),
-        (post("cid/base32".into()).file(base58(16_000_000)), "longer than 65536 bytes"),
-        (post("cid/base32".into()).file("a\n".repeat(8_000_000)), "more than 400000 arguments"),
+        (
+            post(format!("cid/inspect?arg={}", base58(1201))),
+            "longer than 1200 bytes",
+        ),
+        (
+            post(format!("swarm/connect?arg=/p2p/{}", base58(2044))),
+            "longer than 2048 bytes",
+        ),
+        (
+            post(format!(
+                "cid/format?arg={EMPTY_DIR}&f={}",
+                "%25s".repeat(129)
+            )),
+            "longer than 256 bytes",
+        ),
+        (
+            post(format!("refs?arg={EMPTY_DIR}&format={}", "x".repeat(257))),
+            "longer than 256 bytes",
+        ),
+        (
+            post("cid/base32".into()).file(base58(16_000_000)),
+            "longer than 65536 bytes",
+        ),
+        (
+            post("cid/base32".into()).file("a\n".repeat(8_000_000)),
+            "more than 400000 arguments",
+        ),
     ] {
         let reply = daemon.call(&request);
-        assert!(reply.text.contains(message), "{message}: {:.300}", reply.text);
+        assert!(
+            reply.text.contains(message),
+            "{message}: {:.300}",
+            reply.text
+        );
     }
     daemon.finish();
 }

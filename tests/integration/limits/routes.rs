@@ -25,12 +25,17 @@ struct Operation {
 impl Operation {
     /// All but those under `/api/v1`, which has the handlers of `/api/v2`.
     fn all(daemon: &Watched) -> Vec<Operation> {
-        let document: Value = serde_json::from_str(&daemon.call(&Request::api("GET", "/openapi.json")).text).unwrap();
+        let document: Value =
+            serde_json::from_str(&daemon.call(&Request::api("GET", "/openapi.json")).text).unwrap();
 
         let mut all = Vec::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
             for (method, spec) in methods.as_object().unwrap() {
-                all.push(Operation { method: method.to_uppercase(), path: path.clone(), spec: spec.clone() });
+                all.push(Operation {
+                    method: method.to_uppercase(),
+                    path: path.clone(),
+                    spec: spec.clone(),
+                });
             }
         }
         all.retain(|operation| !operation.path.starts_with("/api/v1/"));
@@ -47,7 +52,10 @@ impl Operation {
     }
 
     fn body_bytes(&self) -> usize {
-        self.spec["x-body-limit"].as_u64().map_or(UPLOAD_BYTES, |limit| limit as usize) - FRAME_BYTES
+        self.spec["x-body-limit"]
+            .as_u64()
+            .map_or(UPLOAD_BYTES, |limit| limit as usize)
+            - FRAME_BYTES
     }
 
     /// A request with the `given` parameter, and ordinary values for the other required ones.
@@ -60,8 +68,13 @@ impl Operation {
                 _ => continue,
             };
 
-            for item in value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice) {
-                let text = item.as_str().map_or_else(|| item.to_string(), str::to_owned);
+            for item in value
+                .as_array()
+                .map_or(std::slice::from_ref(&value), Vec::as_slice)
+            {
+                let text = item
+                    .as_str()
+                    .map_or_else(|| item.to_string(), str::to_owned);
                 if parameter["in"] == "path" {
                     target = target.replace(&format!("{{{name}}}"), &text);
                 } else {
@@ -83,7 +96,10 @@ impl Operation {
     fn largest_requests(&self) -> Vec<Request> {
         let mut requests = Vec::new();
         for (name, parameter) in self.parameters() {
-            if SHARED_OPTIONS.contains(&name) && self.path.starts_with("/api/v0/") && self.path != "/api/v0/refs" {
+            if SHARED_OPTIONS.contains(&name)
+                && self.path.starts_with("/api/v0/")
+                && self.path != "/api/v0/refs"
+            {
                 continue;
             }
             for value in largest(&parameter["schema"], URL_BYTES) {
@@ -92,48 +108,78 @@ impl Operation {
         }
 
         let bytes = self.body_bytes();
-        for value in self.body_schema("application/json").into_iter().flat_map(|schema| largest(schema, bytes)) {
-            requests.push(self.request(None).body("application/json", value.to_string()));
+        for value in self
+            .body_schema("application/json")
+            .into_iter()
+            .flat_map(|schema| largest(schema, bytes))
+        {
+            requests.push(
+                self.request(None)
+                    .body("application/json", value.to_string()),
+            );
         }
         if self.body_schema("multipart/form-data").is_some() {
             requests.push(self.request(None).file(base58(bytes)));
         }
         if self.body_schema("application/octet-stream").is_some() {
-            requests.push(self.request(None).body("application/octet-stream", base58(bytes)));
+            requests.push(
+                self.request(None)
+                    .body("application/octet-stream", base58(bytes)),
+            );
         }
         requests
     }
 
     /// Kubo's routes take further arguments as the lines of a file.
     fn longest_list(&self) -> Option<Request> {
-        self.parameters().find(|(name, parameter)| *name == "arg" && has_type(&parameter["schema"], "array"))?;
+        self.parameters()
+            .find(|(name, parameter)| *name == "arg" && has_type(&parameter["schema"], "array"))?;
         if self.method != "POST" || self.spec.get("requestBody").is_some() {
             return None;
         }
 
         let line = format!("{EMPTY_DIR}\n");
-        Some(self.request(None).file(line.repeat(self.body_bytes() / line.len())))
+        Some(
+            self.request(None)
+                .file(line.repeat(self.body_bytes() / line.len())),
+        )
     }
 }
 
 fn has_type(schema: &Value, name: &str) -> bool {
-    schema["type"] == name || schema["type"].as_array().is_some_and(|types| types.contains(&json!(name)))
+    schema["type"] == name
+        || schema["type"]
+            .as_array()
+            .is_some_and(|types| types.contains(&json!(name)))
 }
 
 fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
-    ["oneOf", "anyOf"].into_iter().filter_map(|key| schema[key].as_array()).flatten()
+    ["oneOf", "anyOf"]
+        .into_iter()
+        .filter_map(|key| schema[key].as_array())
+        .flatten()
 }
 
 /// A small value that fits the schema.
 fn ordinary(schema: &Value) -> Value {
-    if let Some(value) = schema.get("const").or(schema["enum"].get(0)).or(schema["examples"].get(0)) {
+    if let Some(value) = schema
+        .get("const")
+        .or(schema["enum"].get(0))
+        .or(schema["examples"].get(0))
+    {
         return value.clone();
     }
 
     match alternatives(schema).next() {
         _ if has_type(schema, "object") => {
-            let required = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
-            required.map(|key| (key, ordinary(&schema["properties"][key]))).collect()
+            let required = schema["required"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str);
+            required
+                .map(|key| (key, ordinary(&schema["properties"][key])))
+                .collect()
         }
         Some(first) => ordinary(first),
         None if has_type(schema, "array") => json!([ordinary(&schema["items"])]),
@@ -145,7 +191,9 @@ fn ordinary(schema: &Value) -> Value {
 
 /// Values of up to `bytes` that fit the schema. Each has one part that is as large as it can be.
 fn largest(schema: &Value, bytes: usize) -> Vec<Value> {
-    let mut values: Vec<Value> = alternatives(schema).flat_map(|schema| largest(schema, bytes)).collect();
+    let mut values: Vec<Value> = alternatives(schema)
+        .flat_map(|schema| largest(schema, bytes))
+        .collect();
     if schema.get("const").or(schema.get("enum")).is_some() {
         return values;
     }
@@ -161,11 +209,22 @@ fn largest(schema: &Value, bytes: usize) -> Vec<Value> {
         let item = ordinary(&schema["items"]);
         let count = bytes / (item.to_string().len() + "&status=".len());
         values.push(Value::Array(vec![item; count]));
-        values.extend(largest(&schema["items"], bytes).into_iter().map(|item| json!([item])));
+        values.extend(
+            largest(&schema["items"], bytes)
+                .into_iter()
+                .map(|item| json!([item])),
+        );
     }
 
-    let named = schema["properties"].as_object().into_iter().flatten().map(|(key, schema)| (key.as_str(), schema));
-    let other = schema.get("additionalProperties").filter(|schema| **schema != false).map(|schema| ("key", schema));
+    let named = schema["properties"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(key, schema)| (key.as_str(), schema));
+    let other = schema
+        .get("additionalProperties")
+        .filter(|schema| **schema != false)
+        .map(|schema| ("key", schema));
     for (key, property) in named.chain(other) {
         for value in largest(property, bytes) {
             let mut object = ordinary(schema);
@@ -187,16 +246,27 @@ fn master() -> Watched {
 fn every_route_of_the_api_bears_its_largest_input() {
     let daemon = master();
     // The Pinning Service API needs a token on loopback too.
-    let created = daemon.daemon.json(&["auth", "create", "tester", "--scope", "admin"]);
+    let created = daemon
+        .daemon
+        .json(&["auth", "create", "tester", "--scope", "admin"]);
     let credentials = format!("Bearer {}", created["token"].as_str().unwrap());
 
     let mut sent = 0;
-    for request in Operation::all(&daemon).iter().flat_map(Operation::largest_requests) {
+    for request in Operation::all(&daemon)
+        .iter()
+        .flat_map(Operation::largest_requests)
+    {
         let request = request.header("Authorization", &credentials);
         if let Some(reply) = daemon.send(&request, Leave::WhenIdle) {
             let what = request.summary();
-            assert!(![401, 413, 414, 431].contains(&reply.status), "{what} did not reach its handler");
-            assert!(!reply.text.contains("an internal error"), "{what} caused a panic");
+            assert!(
+                ![401, 413, 414, 431].contains(&reply.status),
+                "{what} did not reach its handler"
+            );
+            assert!(
+                !reply.text.contains("an internal error"),
+                "{what} caused a panic"
+            );
         }
         sent += 1;
     }
@@ -213,7 +283,10 @@ fn costly_options_leave_the_daemon_responsive() {
 
     for request in [
         Request::api("POST", "/api/v0/add?chunker=size-1&only-hash=true").file(vec![0; 400_000]),
-        Request::api("POST", &format!("/api/v0/files/mkdir?parents=true&arg={}", "/a".repeat(250))),
+        Request::api(
+            "POST",
+            &format!("/api/v0/files/mkdir?parents=true&arg={}", "/a".repeat(250)),
+        ),
         Request::api("POST", "/api/v0/multibase/decode").file(base58(32_768)),
         Request::api("POST", "/api/v2/jobs").body("application/json", job.to_string()),
     ] {
@@ -226,7 +299,10 @@ fn send_longest_lists(leave: Leave) {
     let daemon = master();
 
     let mut sent = 0;
-    for request in Operation::all(&daemon).iter().filter_map(Operation::longest_list) {
+    for request in Operation::all(&daemon)
+        .iter()
+        .filter_map(Operation::longest_list)
+    {
         daemon.send(&request, leave);
         sent += 1;
     }
@@ -256,15 +332,26 @@ fn every_route_of_the_gateway_bears_its_largest_input() {
 
     for prefix in ["/", "/ipfs/", "/ipns/", "/ipfs/?uri=ipfs://", &folder] {
         // Longer paths are refused as a whole.
-        requests.extend([&long[..8000], &long].map(|text| Request::gateway("GET", &format!("{prefix}{text}"))));
+        requests.extend(
+            [&long[..8000], &long].map(|text| Request::gateway("GET", &format!("{prefix}{text}"))),
+        );
     }
     for route in ["providers", "peers", "ipns", "dht/closest/peers"] {
-        requests.push(Request::gateway("GET", &format!("/routing/v1/{route}/{long}")));
+        requests.push(Request::gateway(
+            "GET",
+            &format!("/routing/v1/{route}/{long}"),
+        ));
     }
     let record = Request::gateway("PUT", &format!("/routing/v1/ipns/{EMPTY_DIR}"));
     requests.push(record.body("application/vnd.ipfs.ipns-record", base58(10 * 1024)));
 
-    for name in ["format", "filename", "after", "format=car&dag-scope", "format=car&entity-bytes"] {
+    for name in [
+        "format",
+        "filename",
+        "after",
+        "format=car&dag-scope",
+        "format=car&entity-bytes",
+    ] {
         requests.push(Request::gateway("GET", &format!("{folder}?{name}={long}")));
     }
     for (name, value) in [
@@ -272,14 +359,22 @@ fn every_route_of_the_gateway_bears_its_largest_input() {
         ("X-Forwarded-Host", format!("{long}.ipns.localhost")),
         ("Accept", "a/b;q=1,".repeat(URL_BYTES / 8)),
         ("If-None-Match", "\"a\",".repeat(URL_BYTES / 4)),
-        ("Range", format!("bytes={}0-0", "0-0,".repeat(URL_BYTES / 4))),
+        (
+            "Range",
+            format!("bytes={}0-0", "0-0,".repeat(URL_BYTES / 4)),
+        ),
     ] {
-        requests.push(Request::gateway("GET", &format!("{folder}?format=raw")).header(name, &value));
+        requests
+            .push(Request::gateway("GET", &format!("{folder}?format=raw")).header(name, &value));
     }
 
     for request in requests {
         let status = daemon.call(&request).status;
-        assert!(status < 500 && status != 431, "{status} for {}", request.summary());
+        assert!(
+            status < 500 && status != 431,
+            "{status} for {}",
+            request.summary()
+        );
     }
     daemon.finish();
 }

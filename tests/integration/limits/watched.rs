@@ -40,19 +40,33 @@ pub struct Request {
 
 impl Request {
     pub fn api(method: &str, target: &str) -> Request {
-        Request { is_for_gateway: false, line: format!("{method} {target}"), headers: String::new(), body: Vec::new() }
+        Request {
+            is_for_gateway: false,
+            line: format!("{method} {target}"),
+            headers: String::new(),
+            body: Vec::new(),
+        }
     }
 
     pub fn gateway(method: &str, target: &str) -> Request {
-        Request { is_for_gateway: true, ..Request::api(method, target) }
+        Request {
+            is_for_gateway: true,
+            ..Request::api(method, target)
+        }
     }
 
     pub fn header(self, name: &str, value: &str) -> Request {
-        Request { headers: format!("{}{name}: {value}\r\n", self.headers), ..self }
+        Request {
+            headers: format!("{}{name}: {value}\r\n", self.headers),
+            ..self
+        }
     }
 
     pub fn body(self, media_type: &str, body: impl Into<Vec<u8>>) -> Request {
-        Request { body: body.into(), ..self.header("Content-Type", media_type) }
+        Request {
+            body: body.into(),
+            ..self.header("Content-Type", media_type)
+        }
     }
 
     pub fn file(self, bytes: impl AsRef<[u8]>) -> Request {
@@ -65,21 +79,31 @@ impl Request {
     }
 
     fn exchange(&self, mut stream: &TcpStream) -> Option<Reply> {
-        let Request { line, headers, body, .. } = self;
+        let Request {
+            line,
+            headers,
+            body,
+            ..
+        } = self;
         let length = body.len();
         let head = format!(
             "{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n"
         );
 
         // Either side may close the connection early.
-        let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body));
+        let _ = stream
+            .write_all(head.as_bytes())
+            .and_then(|()| stream.write_all(body));
         let mut kept = Vec::new();
         let _ = stream.take(KEPT_BYTES).read_to_end(&mut kept);
         let _ = io::copy(&mut stream, &mut io::sink());
 
         let text = String::from_utf8_lossy(&kept);
         let (head, body) = text.split_once("\r\n\r\n")?;
-        Some(Reply { status: head.split(' ').nth(1)?.parse().ok()?, text: body.to_owned() })
+        Some(Reply {
+            status: head.split(' ').nth(1)?.parse().ok()?,
+            text: body.to_owned(),
+        })
     }
 }
 
@@ -121,11 +145,26 @@ impl Watched {
             ("IPFS_KIT_NAMES_DNS_SERVERS", &dns_address),
             ("IPFS_KIT_RETRIEVAL_ROUTERS", "none"),
         ];
-        let daemon = Daemon::start(&folder.path().join("repo"), &Start { env, ..Start::default() });
+        let daemon = Daemon::start(
+            &folder.path().join("repo"),
+            &Start {
+                env,
+                ..Start::default()
+            },
+        );
 
         let api = format!("127.0.0.1:{}", daemon.api.rsplit('/').next().unwrap());
-        let gateway = fs::read_to_string(daemon.repo.join("gateway")).unwrap().replace("http://", "");
-        Watched { daemon, api, gateway, faults: RefCell::default(), _silent_dns: silent_dns, _folder: folder }
+        let gateway = fs::read_to_string(daemon.repo.join("gateway"))
+            .unwrap()
+            .replace("http://", "");
+        Watched {
+            daemon,
+            api,
+            gateway,
+            faults: RefCell::default(),
+            _silent_dns: silent_dns,
+            _folder: folder,
+        }
     }
 
     pub fn call(&self, request: &Request) -> Reply {
@@ -135,7 +174,12 @@ impl Watched {
     /// Returns the reply, or `None` if the client has left before its end.
     pub fn send(&self, request: &Request, leave: Leave) -> Option<Reply> {
         let what = request.summary();
-        let stream = &TcpStream::connect(if request.is_for_gateway { &self.gateway } else { &self.api }).unwrap();
+        let stream = &TcpStream::connect(if request.is_for_gateway {
+            &self.gateway
+        } else {
+            &self.api
+        })
+        .unwrap();
         let began = self.cpu_seconds();
 
         let (sender, replies) = mpsc::channel();
@@ -154,11 +198,16 @@ impl Watched {
 
         let seconds = left - began;
         let memory = self.take_peak_memory_mib();
-        let report = format!("{seconds:.2} s, {silent:.2} s silent, {abandoned:.2} s abandoned, {memory} MiB: {what}");
+        let report = format!(
+            "{seconds:.2} s, {silent:.2} s silent, {abandoned:.2} s abandoned, {memory} MiB: {what}"
+        );
         if seconds + abandoned > 0.1 {
             println!("{report}");
         }
-        if silent > MAX_SILENT_SECONDS || abandoned > MAX_ABANDONED_SECONDS || memory > MAX_MEMORY_MIB {
+        if silent > MAX_SILENT_SECONDS
+            || abandoned > MAX_ABANDONED_SECONDS
+            || memory > MAX_MEMORY_MIB
+        {
             self.faults.borrow_mut().push(report);
         }
         reply
@@ -168,11 +217,20 @@ impl Watched {
     pub fn finish(self) {
         self.probe_health("the end of the test");
         let faults = self.faults.take();
-        assert!(faults.is_empty(), "requests exceeded their caps:\n{}", faults.join("\n"));
+        assert!(
+            faults.is_empty(),
+            "requests exceeded their caps:\n{}",
+            faults.join("\n")
+        );
     }
 
     /// Waits for the reply or the time to leave. Also returns the longest silence of `/health`.
-    fn watch(&self, what: &str, replies: &mpsc::Receiver<Option<Reply>>, leave: Leave) -> (Option<Reply>, f64) {
+    fn watch(
+        &self,
+        what: &str,
+        replies: &mpsc::Receiver<Option<Reply>>,
+        leave: Leave,
+    ) -> (Option<Reply>, f64) {
         let deadline = Instant::now() + HANG_LIMIT;
         let began = self.cpu_seconds();
         let mut probed = 0.0;
@@ -181,14 +239,24 @@ impl Watched {
 
         loop {
             if let Ok(reply) = replies.recv_timeout(SAMPLE_INTERVAL) {
-                return (Some(reply.unwrap_or_else(|| panic!("no reply to {what}"))), silent);
+                return (
+                    Some(reply.unwrap_or_else(|| panic!("no reply to {what}"))),
+                    silent,
+                );
             }
 
             let seconds = self.cpu_seconds() - began;
-            assert!(seconds < MAX_REQUEST_SECONDS, "{seconds:.1} s of work for {what}");
+            assert!(
+                seconds < MAX_REQUEST_SECONDS,
+                "{seconds:.1} s of work for {what}"
+            );
             assert!(Instant::now() < deadline, "the daemon hangs in {what}");
 
-            idle_samples = if self.is_running() { 0 } else { idle_samples + 1 };
+            idle_samples = if self.is_running() {
+                0
+            } else {
+                idle_samples + 1
+            };
             match leave {
                 Leave::WhenIdle if idle_samples >= IDLE_SAMPLES => return (None, silent),
                 Leave::After(patience) if seconds > patience => return (None, silent),
@@ -208,14 +276,20 @@ impl Watched {
         let deadline = Instant::now() + HANG_LIMIT;
         let mut stream = TcpStream::connect(&self.api).unwrap();
         stream.set_read_timeout(Some(SAMPLE_INTERVAL)).unwrap();
-        stream.write_all(b"GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").unwrap();
+        stream
+            .write_all(b"GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
+            .unwrap();
 
         let mut reply = Vec::new();
         while stream.read_to_end(&mut reply).is_err() {
-            let is_frozen = self.cpu_seconds() - began > 3.0 * MAX_SILENT_SECONDS || Instant::now() > deadline;
+            let is_frozen =
+                self.cpu_seconds() - began > 3.0 * MAX_SILENT_SECONDS || Instant::now() > deadline;
             assert!(!is_frozen, "/health is silent during {what}");
         }
-        assert!(reply.starts_with(b"HTTP/1.1 200"), "/health fails during {what}");
+        assert!(
+            reply.starts_with(b"HTTP/1.1 200"),
+            "/health fails during {what}"
+        );
         self.cpu_seconds() - began
     }
 
@@ -225,8 +299,16 @@ impl Watched {
 
     fn cpu_seconds(&self) -> f64 {
         let stat = fs::read_to_string(self.proc_path("stat")).unwrap();
-        let user_and_system = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
-        let ticks: f64 = user_and_system.map(|ticks| ticks.parse::<f64>().unwrap()).sum();
+        let user_and_system = stat
+            .rsplit_once(") ")
+            .unwrap()
+            .1
+            .split(' ')
+            .skip(11)
+            .take(2);
+        let ticks: f64 = user_and_system
+            .map(|ticks| ticks.parse::<f64>().unwrap())
+            .sum();
         ticks / rustix::param::clock_ticks_per_second() as f64
     }
 
@@ -242,7 +324,13 @@ impl Watched {
         let status = fs::read_to_string(self.proc_path("status")).unwrap();
         let _ = fs::write(self.proc_path("clear_refs"), "5");
 
-        let kib = status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap();
+        let kib = status
+            .split_once("VmHWM:")
+            .unwrap()
+            .1
+            .split_whitespace()
+            .next()
+            .unwrap();
         kib.parse::<u64>().unwrap() / 1024
     }
 }

@@ -9,7 +9,12 @@ use crate::common::binary;
 
 /// Runs a command in `folder` on one of its repos, with or without a daemon.
 fn on_repo(folder: &Path, repo: &str, line: &str) -> Output {
-    binary().current_dir(folder).args(["--repo", repo]).args(line.split_whitespace()).output().unwrap()
+    binary()
+        .current_dir(folder)
+        .args(["--repo", repo])
+        .args(line.split_whitespace())
+        .output()
+        .unwrap()
 }
 
 /// Standard output and standard error of a command that ends with this code.
@@ -31,24 +36,43 @@ fn store_everything(node: &Daemon, token_options: &str) -> Stored {
     let weights = node.repo.with_file_name("weights");
     for (content, options) in [("first", "--alias production"), ("second", "")] {
         fs::write(&weights, content).unwrap();
-        run(node, &format!("model push net {} {options}", weights.display()));
+        run(
+            node,
+            &format!("model push net {} {options}", weights.display()),
+        );
     }
 
     let cid = add(node, "requested");
     run(node, &format!("meta put {cid} --title Report"));
     run(node, "key gen blog");
-    let name =
-        String::from_utf8(node.ok(&["name", "publish", "-Q", "--allow-offline", "--key", "blog", &cid])).unwrap();
+    let name = String::from_utf8(node.ok(&[
+        "name",
+        "publish",
+        "-Q",
+        "--allow-offline",
+        "--key",
+        "blog",
+        &cid,
+    ]))
+    .unwrap();
 
     let ann = Tenant(node, token(node, &format!("ann {token_options}")));
     let request = ann.post("", json!({"cid": cid, "name": "mine"}));
     ann.wait(&request, "pinned");
-    Stored { cid, request, token: ann.1, name: name.trim().into() }
+    Stored {
+        cid,
+        request,
+        token: ann.1,
+        name: name.trim().into(),
+    }
 }
 
 fn weights(node: &Daemon, reference: &str) -> String {
     let out = tempfile::tempdir().unwrap();
-    run(node, &format!("model pull {reference} -o {}", out.path().display()));
+    run(
+        node,
+        &format!("model pull {reference} -o {}", out.path().display()),
+    );
     fs::read_to_string(out.path().join("weights")).unwrap()
 }
 
@@ -57,12 +81,22 @@ fn titles(node: &Daemon, cid: &str) -> Vec<String> {
 }
 
 fn assert_restored(node: &Daemon, stored: &Stored) {
-    assert_eq!([weights(node, "net@production"), weights(node, "net")], ["first", "second"]);
+    assert_eq!(
+        [weights(node, "net@production"), weights(node, "net")],
+        ["first", "second"]
+    );
     assert_eq!(titles(node, &stored.cid), ["Report"]);
-    assert_eq!(node.ok(&["cat", &format!("/ipns/{}", stored.name)]), b"requested");
+    assert_eq!(
+        node.ok(&["cat", &format!("/ipns/{}", stored.name)]),
+        b"requested"
+    );
 
     let request = Tenant(node, stored.token.clone()).get(&stored.request);
-    assert_eq!([&request["status"], &request["pin"]["name"]], ["pinned", "mine"], "{request}");
+    assert_eq!(
+        [&request["status"], &request["pin"]["name"]],
+        ["pinned", "mine"],
+        "{request}"
+    );
 }
 
 fn own_pins(node: &Daemon) -> String {
@@ -90,7 +124,10 @@ fn a_lone_node_comes_back_from_its_export() {
     let other = lone(&at("other"), &[]);
     assert!(ok("other", "repo import monday").contains("will expire without its key"));
     assert!(!ok("other", "repo import monday --with-keys").contains("warning"));
-    let stored = Stored { token: token(&other, "ann"), ..stored };
+    let stored = Stored {
+        token: token(&other, "ann"),
+        ..stored
+    };
     ok("other", "repo gc");
     assert_restored(&other, &stored);
     assert!(ok("other", "pin verify --verbose").contains(&stored.cid));
@@ -118,11 +155,17 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
         ends(0, repo, "init");
         let said = ends(code, repo, "repo import monday");
         ends(0, repo, "repo gc");
-        assert_eq!(ends(0, repo, &format!("--offline cat {}", stored.cid)), "requested");
+        assert_eq!(
+            ends(0, repo, &format!("--offline cat {}", stored.cid)),
+            "requested"
+        );
         said
     };
     let mut state = fs::read(at("monday/state.bin")).unwrap();
-    let title = state.windows(6).position(|bytes| bytes == b"Report").unwrap();
+    let title = state
+        .windows(6)
+        .position(|bytes| bytes == b"Report")
+        .unwrap();
     state[title] ^= 1;
     fs::write(at("monday/state.bin"), state).unwrap();
     assert!(import(1, "flipped").contains("does not match its checksum"));
@@ -132,14 +175,19 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
     assert!(import(1, "lost").contains("left behind: state"));
 
     // Without this key it is an export of a released build.
-    let mut manifest: Value = serde_json::from_slice(&fs::read(at("monday/repo.json")).unwrap()).unwrap();
+    let mut manifest: Value =
+        serde_json::from_slice(&fs::read(at("monday/repo.json")).unwrap()).unwrap();
     manifest.as_object_mut().unwrap().remove("state").unwrap();
     fs::write(at("monday/repo.json"), manifest.to_string()).unwrap();
     assert!(import(0, "released").contains("an older build made it"));
 
     fs::write(at("old/metadata.redb"), [7; 8192]).unwrap();
     let said = ends(1, "old", "repo export tuesday");
-    assert!(said.contains("the metadata records could not be exported") && said.contains("1 pin request"), "{said}");
+    assert!(
+        said.contains("the metadata records could not be exported")
+            && said.contains("1 pin request"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -153,7 +201,10 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     let worker = member(&master, "worker", "worker", &[]);
     let stored = store_everything(&master, "--cluster");
     let pinned = add(&worker, "only on the worker");
-    run(&worker, &format!("cluster pin add {pinned} --name archive --wait"));
+    run(
+        &worker,
+        &format!("cluster pin add {pinned} --name archive --wait"),
+    );
 
     let backup_said = ok("master", "cluster backup monday.cluster");
     let export_said = ok("master", "repo export --with-keys master.export");
@@ -168,11 +219,17 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     let worker = member(&master, "new-worker", "worker", &[]);
     ok("new-master", "repo import master.export --with-keys");
     run(&worker, "meta sync");
-    assert_eq!(titles(&worker, &stored.cid), ["Report"], "members accept the records of a lost one");
+    assert_eq!(
+        titles(&worker, &stored.cid),
+        ["Report"],
+        "members accept the records of a lost one"
+    );
     ok("new-worker", "repo import worker.export");
     run(&master, &format!("cluster remove {lost_worker}"));
 
-    until("all pins have their copies", || listed(&master, "--state pinned") == listed(&master, ""));
+    until("all pins have their copies", || {
+        listed(&master, "--state pinned") == listed(&master, "")
+    });
     for node in [&master, &worker] {
         for cid in own_pins(node).lines() {
             node.ok(&["pin", "rm", cid]);
@@ -182,6 +239,9 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     assert_restored(&master, &stored);
     assert_eq!(weights(&worker, "net@production"), "first");
     assert_eq!(listed(&master, "--name archive"), [pinned.as_str()]);
-    assert_eq!(worker.ok(&["--offline", "cat", &pinned]), b"only on the worker");
+    assert_eq!(
+        worker.ok(&["--offline", "cat", &pinned]),
+        b"only on the worker"
+    );
     assert!(backup_said.contains("repo export") && export_said.contains("cluster backup"));
 }

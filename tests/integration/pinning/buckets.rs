@@ -13,19 +13,30 @@ pub fn add_tier(daemon: &Daemon, name: &str, endpoint: &str) {
     std::fs::write(&key, KEY).unwrap();
     run(
         daemon,
-        &format!("tier add {name} s3://bucket/{name} --endpoint {endpoint} --credentials-file {}", key.display()),
+        &format!(
+            "tier add {name} s3://bucket/{name} --endpoint {endpoint} --credentials-file {}",
+            key.display()
+        ),
     );
 }
 
 fn buckets_of(status: &Value, member: &Daemon) -> Value {
-    status["copies"].as_array().unwrap().iter().find(|copy| copy["peer"] == member.peer).unwrap()["buckets"].clone()
+    status["copies"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|copy| copy["peer"] == member.peer)
+        .unwrap()["buckets"]
+        .clone()
 }
 
 #[test]
 fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
     let folder = tempfile::tempdir().unwrap();
     let servers = [Server::start(), Server::start()];
-    let [shared, other] = servers.each_ref().map(|server| server.url.replace("http://", "s3://bucket at "));
+    let [shared, other] = servers
+        .each_ref()
+        .map(|server| server.url.replace("http://", "s3://bucket at "));
     let master = founder(&folder.path().join("master"), &[]);
     let worker = worker(&master, "worker", &[]);
     let status = |cid: &str| run(&worker, &format!("cluster pin status {cid}"));
@@ -37,27 +48,51 @@ fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
 
     add_tier(&master, "one", &servers[0].url);
     add_tier(&worker, "two", &format!("{}/", servers[0].url));
-    let cluster =
-        worker.status_when("it has a note", |status| status["notes"] != json!([]) && status["healthy"] == true);
-    assert!(text(&cluster["notes"][0]).contains(&format!("2 members archive to one bucket, {shared}")));
-    assert!(String::from_utf8(worker.ok(&["cluster", "status", "--check"])).unwrap().contains("one bucket"));
+    let cluster = worker.status_when("it has a note", |status| {
+        status["notes"] != json!([]) && status["healthy"] == true
+    });
+    assert!(
+        text(&cluster["notes"][0]).contains(&format!("2 members archive to one bucket, {shared}"))
+    );
+    assert!(
+        String::from_utf8(worker.ok(&["cluster", "status", "--check"]))
+            .unwrap()
+            .contains("one bucket")
+    );
 
     run(&master, "tier archive --all");
     let half = status(&together);
-    assert_eq!([buckets_of(&half, &master), buckets_of(&half, &worker)], [json!([shared]), json!([])]);
+    assert_eq!(
+        [buckets_of(&half, &master), buckets_of(&half, &worker)],
+        [json!([shared]), json!([])]
+    );
     assert_eq!(half["shared_buckets"], json!([]));
 
     run(&worker, &format!("tier archive {together}"));
     assert_eq!(status(&together)["shared_buckets"], json!([shared]));
-    for command in [&["cluster", "pin", "status", &together][..], &["why", &together]] {
+    for command in [
+        &["cluster", "pin", "status", &together][..],
+        &["why", &together],
+    ] {
         let said = String::from_utf8(master.ok(command)).unwrap();
-        assert_eq!(said.matches(&format!("pinned, depends on {shared}")).count(), 2, "{said}");
-        assert!(said.contains("all 2 complete copies depend on one bucket"), "{said}");
+        assert_eq!(
+            said.matches(&format!("pinned, depends on {shared}"))
+                .count(),
+            2,
+            "{said}"
+        );
+        assert!(
+            said.contains("all 2 complete copies depend on one bucket"),
+            "{said}"
+        );
     }
 
     add_tier(&worker, "three", &servers[1].url);
     run(&worker, &format!("tier archive {apart}"));
     let spread = status(&apart);
-    assert_eq!([buckets_of(&spread, &master), buckets_of(&spread, &worker)], [json!([shared]), json!([other])]);
+    assert_eq!(
+        [buckets_of(&spread, &master), buckets_of(&spread, &worker)],
+        [json!([shared]), json!([other])]
+    );
     assert_eq!(spread["notes"], json!([]));
 }

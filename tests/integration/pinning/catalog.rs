@@ -10,9 +10,12 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let cids = [0, 1, 2, 3].map(inline);
-    for (cid, options) in
-        cids.iter().zip(["--name a --label k=1", "--name a/b --label k=12 --label x=y", "--name b", ""])
-    {
+    for (cid, options) in cids.iter().zip([
+        "--name a --label k=1",
+        "--name a/b --label k=12 --label x=y",
+        "--name b",
+        "",
+    ]) {
         run(&master, &format!("cluster pin add {cid} {options}"));
     }
     let master = lone(&master.kill(), &[]);
@@ -27,28 +30,63 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
     }
     for options in ["--name *", ""] {
         let line = format!("cluster pin ls --limit 2 {options}");
-        let note = String::from_utf8(master.run(&Vec::from_iter(line.split_whitespace())).stderr).unwrap();
-        let rest = listed(&master, &format!("{options} {}", note.split_once(": ").unwrap().1));
-        assert_eq!([listed(&master, &format!("{options} --limit 2")), rest].concat(), listed(&master, options));
+        let note =
+            String::from_utf8(master.run(&Vec::from_iter(line.split_whitespace())).stderr).unwrap();
+        let rest = listed(
+            &master,
+            &format!("{options} {}", note.split_once(": ").unwrap().1),
+        );
+        assert_eq!(
+            [listed(&master, &format!("{options} --limit 2")), rest].concat(),
+            listed(&master, options)
+        );
     }
 
     run(&master, &format!("cluster pin add {} --copies 1", cids[1]));
-    run(&master, &format!("cluster pin add {} --label x= --label z=\u{1b}[2J --wait", cids[1]));
+    run(
+        &master,
+        &format!(
+            "cluster pin add {} --label x= --label z=\u{1b}[2J --wait",
+            cids[1]
+        ),
+    );
     assert_eq!(listed(&master, "--name a* --state pinned"), cids[1..2]);
-    assert_eq!(master.ok(&["cluster", "pin", "ls"]), format!("{}\n", listed(&master, "").join("\n")).as_bytes());
-    let line = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long", "--name", "a/b"])).unwrap();
+    assert_eq!(
+        master.ok(&["cluster", "pin", "ls"]),
+        format!("{}\n", listed(&master, "").join("\n")).as_bytes()
+    );
+    let line =
+        String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long", "--name", "a/b"])).unwrap();
     assert_eq!(line, format!("{}  a/b  k=12  z=\\u{{1b}}[2J\n", cids[1]));
     run(&master, &format!("cluster pin rm {}", cids[1]));
-    assert_eq!((listed(&master, "--name *").len(), listed(&master, "").len()), (2, 3));
+    assert_eq!(
+        (listed(&master, "--name *").len(), listed(&master, "").len()),
+        (2, 3)
+    );
 
     let long = format!("--name {}", "x".repeat(256));
-    for (options, why) in
-        [(&*long, "255"), ("--expire-in 0", "more than 0"), ("--follow", "/ipns/"), ("--owner follow", "owner")]
-    {
-        assert!(refusal(&master, &format!("cluster pin add {ABSENT} {options}")).contains(why), "{options}");
+    for (options, why) in [
+        (&*long, "255"),
+        ("--expire-in 0", "more than 0"),
+        ("--follow", "/ipns/"),
+        ("--owner follow", "owner"),
+    ] {
+        assert!(
+            refusal(&master, &format!("cluster pin add {ABSENT} {options}")).contains(why),
+            "{options}"
+        );
     }
     let mistyped = json!({"cids": [ABSENT], "expires_in": "1d"}).to_string();
-    assert_eq!(http(&master, "POST /api/v2/cluster/pins", &[("Content-Type", "application/json")], mistyped).0, 400);
+    assert_eq!(
+        http(
+            &master,
+            "POST /api/v2/cluster/pins",
+            &[("Content-Type", "application/json")],
+            mistyped
+        )
+        .0,
+        400
+    );
 }
 
 #[test]
@@ -56,17 +94,32 @@ fn content_stays_until_its_last_pin_is_removed_or_expires() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let cid = add(&master, "wanted by three");
-    for options in ["--wait", "--owner brief --expire-in 1ms", "--owner long --expire-in 1h"] {
+    for options in [
+        "--wait",
+        "--owner brief --expire-in 1ms",
+        "--owner long --expire-in 1h",
+    ] {
         run(&master, &format!("cluster pin add {cid} {options}"));
     }
-    until("one expires", || listed(&master, "--owner brief").is_empty());
-    assert_eq!(["1m", "2h"].map(|time| listed(&master, &format!("--expires-within {time}")).len()), [0, 1]);
+    until("one expires", || {
+        listed(&master, "--owner brief").is_empty()
+    });
+    assert_eq!(
+        ["1m", "2h"].map(|time| listed(&master, &format!("--expires-within {time}")).len()),
+        [0, 1]
+    );
     run(&master, &format!("cluster pin rm {cid}"));
     assert!(refusal(&master, &format!("cluster pin rm {cid}")).contains("--owner long"));
     assert!(survives_gc(&master, &cid));
     run(&master, &format!("cluster pin add {cid}"));
     run(&master, "cluster pin rm --owner long --all");
-    assert_eq!((listed(&master, "--owner long").len(), listed(&master, "").len()), (0, 1));
+    assert_eq!(
+        (
+            listed(&master, "--owner long").len(),
+            listed(&master, "").len()
+        ),
+        (0, 1)
+    );
     run(&master, &format!("cluster pin add {cid} --expire-in 1ms"));
     until("the content goes", || !survives_gc(&master, &cid));
 }
@@ -76,14 +129,26 @@ fn an_update_keeps_the_old_content_until_the_new_is_copied() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let old = add(&master, "old");
-    run(&master, &format!("cluster pin add {old} --name site --label k=v --copies 1 --wait"));
+    run(
+        &master,
+        &format!("cluster pin add {old} --name site --label k=v --copies 1 --wait"),
+    );
     run(&master, &format!("cluster pin update {old} {ABSENT}"));
-    assert_eq!([listed(&master, ""), listed(&master, "--name site")], [[ABSENT]; 2]);
+    assert_eq!(
+        [listed(&master, ""), listed(&master, "--name site")],
+        [[ABSENT]; 2]
+    );
     assert!(survives_gc(&master, &old));
     let new = add(&master, "new");
     assert!(refusal(&master, &format!("cluster pin update {old} {new}")).contains("no such pin"));
-    let pin = &run(&master, &format!("cluster pin update {ABSENT} {new} --wait"))["pins"][0];
-    assert_eq!([&pin["target"], &pin["entries"][0]["labels"]], [&json!(1), &json!({"k": "v"})]);
+    let pin = &run(
+        &master,
+        &format!("cluster pin update {ABSENT} {new} --wait"),
+    )["pins"][0];
+    assert_eq!(
+        [&pin["target"], &pin["entries"][0]["labels"]],
+        [&json!(1), &json!({"k": "v"})]
+    );
     until("the old content goes", || !survives_gc(&master, &old));
     assert!(survives_gc(&master, &new));
 }
@@ -92,20 +157,37 @@ fn an_update_keeps_the_old_content_until_the_new_is_copied() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, publisher) =
-        (founder(&folder.path().join("master"), &[]), lone(&folder.path().join("publisher"), &[]));
+    let (master, publisher) = (
+        founder(&folder.path().join("master"), &[]),
+        lone(&folder.path().join("publisher"), &[]),
+    );
     publisher.ok(&["connect", &master.address()]);
     let name = format!("/ipns/{}", publisher.peer);
     let publish = |content: &str| {
         let cid = add(&publisher, content);
-        until("it is published", || publisher.run(&["name", "publish", "--ttl", "1s", &cid]).status.success());
+        until("it is published", || {
+            publisher
+                .run(&["name", "publish", "--ttl", "1s", &cid])
+                .status
+                .success()
+        });
         cid
     };
     let first = publish("first");
-    until("it is followed", || master.run(&["cluster", "pin", "add", &name, "--follow", "--wait"]).status.success());
+    until("it is followed", || {
+        master
+            .run(&["cluster", "pin", "add", &name, "--follow", "--wait"])
+            .status
+            .success()
+    });
     assert_eq!(listed(&master, ""), [first.as_str()]);
     let second = publish("second");
-    until("the pin moves", || !master.run(&["cluster", "pin", "status", &first]).status.success());
+    until("the pin moves", || {
+        !master
+            .run(&["cluster", "pin", "status", &first])
+            .status
+            .success()
+    });
     publisher.kill();
 
     // No DHT server has the record any more.
@@ -113,7 +195,9 @@ fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
     std::fs::remove_dir_all(repo.join("soft")).unwrap();
     let (master, reader) = (lone(&repo, &[]), lone(&folder.path().join("reader"), &[]));
     reader.ok(&["connect", &master.address()]);
-    until("the name resolves", || reader.run(&["cat", &name]).stdout == b"second");
+    until("the name resolves", || {
+        reader.run(&["cat", &name]).stdout == b"second"
+    });
     assert_eq!(listed(&master, ""), [second]);
     run(&master, &format!("cluster pin rm {name}"));
     assert!(listed(&master, "").is_empty());

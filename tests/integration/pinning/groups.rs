@@ -26,10 +26,21 @@ type States = BTreeMap<String, BTreeMap<String, String>>;
 
 /// `None` while the master is too busy.
 fn states(master: &Daemon) -> Option<States> {
-    let page: Value = serde_json::from_str(&http(master, "GET /api/v0/cluster/status", &[], "").2).unwrap();
-    let copies =
-        |pin: &Value| column(&pin["copies"], "peer").into_iter().zip(column(&pin["copies"], "state")).collect();
-    Some(page["pins"].as_array()?.iter().map(|pin| (text(&pin["cid"]), copies(pin))).collect())
+    let page: Value =
+        serde_json::from_str(&http(master, "GET /api/v0/cluster/status", &[], "").2).unwrap();
+    let copies = |pin: &Value| {
+        column(&pin["copies"], "peer")
+            .into_iter()
+            .zip(column(&pin["copies"], "state"))
+            .collect()
+    };
+    Some(
+        page["pins"]
+            .as_array()?
+            .iter()
+            .map(|pin| (text(&pin["cid"]), copies(pin)))
+            .collect(),
+    )
 }
 
 /// Polls the states, which takes the master a while.
@@ -46,27 +57,43 @@ fn complete(copies: &BTreeMap<String, String>) -> usize {
 }
 
 fn is_settled(states: &States) -> bool {
-    states.values().all(|copies| copies.len() == 2 && complete(copies) == 2)
+    states
+        .values()
+        .all(|copies| copies.len() == 2 && complete(copies) == 2)
 }
 
 fn held_by(states: &States, peer: &str) -> BTreeSet<String> {
-    states.iter().filter(|(_, copies)| copies.contains_key(peer)).map(|(cid, _)| cid.clone()).collect()
+    states
+        .iter()
+        .filter(|(_, copies)| copies.contains_key(peer))
+        .map(|(cid, _)| cid.clone())
+        .collect()
 }
 
 fn leaves(daemon: &Daemon, command: &[&str]) -> BTreeSet<String> {
     let lines = String::from_utf8(daemon.ok(command)).unwrap();
-    lines.lines().filter(|cid| cid.starts_with("bafk")).map(String::from).collect()
+    lines
+        .lines()
+        .filter(|cid| cid.starts_with("bafk"))
+        .map(String::from)
+        .collect()
 }
 
 /// The pins that survive a garbage collection on a member.
 fn kept_by(states: &States, member: &Daemon) -> BTreeSet<String> {
     member.ok(&["repo", "gc"]);
-    leaves(member, &["refs", "local"]).into_iter().filter(|cid| states.contains_key(cid)).collect()
+    leaves(member, &["refs", "local"])
+        .into_iter()
+        .filter(|cid| states.contains_key(cid))
+        .collect()
 }
 
 fn groups(master: &Daemon) -> usize {
     let metrics = http(master, "GET /metrics", &[], "").2;
-    metrics.lines().find_map(|line| line.strip_prefix("cluster_placement_groups ")?.parse().ok()).unwrap_or(0)
+    metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("cluster_placement_groups ")?.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Waits until the workers keep about equally many pins, and exactly those that the status names.
@@ -74,14 +101,20 @@ fn await_even(master: &Daemon, workers: &[Daemon]) -> States {
     let mean = 2 * PINS / workers.len();
     states_when(master, "the workers have their shares", |states| {
         is_settled(states)
-            && workers.iter().all(|worker| held_by(states, &worker.peer).len().abs_diff(mean) <= mean / 4)
-            && workers.iter().all(|worker| held_by(states, &worker.peer) == kept_by(states, worker))
+            && workers
+                .iter()
+                .all(|worker| held_by(states, &worker.peer).len().abs_diff(mean) <= mean / 4)
+            && workers
+                .iter()
+                .all(|worker| held_by(states, &worker.peer) == kept_by(states, worker))
     })
 }
 
 fn await_loss(master: &Daemon, peer: &str) {
     let is_lost = |member: &&Value| member["peer"] == peer && member["state"] == "lost";
-    master.status_when("the worker is lost", |status| with_role(status, "worker").iter().any(is_lost));
+    master.status_when("the worker is lost", |status| {
+        with_role(status, "worker").iter().any(is_lost)
+    });
 }
 
 /// The content of the pins, 64 bytes for each.
@@ -93,28 +126,47 @@ fn chunks() -> Vec<u8> {
         counts[group] += 1;
         group < SPLITTING && counts[group] <= PINS_PER_GROUP
     };
-    (0u64..).map(|n| n.to_be_bytes().repeat(8)).filter(is_wanted).take(PINS).flatten().collect()
+    (0u64..)
+        .map(|n| n.to_be_bytes().repeat(8))
+        .filter(is_wanted)
+        .take(PINS)
+        .flatten()
+        .collect()
 }
 
 /// A cluster whose groups split when one more worker joins. Only the workers store the pins; the last runs `program`.
 fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
     let master = founder(&folder.join("master"), &[]);
     run(&master, "cluster config set pins.repair_delay 3600");
-    let mut workers = Vec::from_iter((1..FEW_WORKERS).map(|n| worker(&master, &format!("worker{n}"), &[])));
+    let mut workers =
+        Vec::from_iter((1..FEW_WORKERS).map(|n| worker(&master, &format!("worker{n}"), &[])));
 
     let token = text(&run(&master, "cluster token create --role worker")["token"]);
     let address = master.address();
-    let start = Start { join: Some((&address, &token, "worker")), program, ..Start::default() };
+    let start = Start {
+        join: Some((&address, &token, "worker")),
+        program,
+        ..Start::default()
+    };
     workers.push(Daemon::start(&folder.join("last"), &start));
 
     let file = folder.join("file");
     std::fs::write(&file, chunks()).unwrap();
-    let added = master.json(&["add", "--pin=false", "--raw-leaves", "--chunker", "size-64", file.to_str().unwrap()]);
+    let added = master.json(&[
+        "add",
+        "--pin=false",
+        "--raw-leaves",
+        "--chunker",
+        "size-64",
+        file.to_str().unwrap(),
+    ]);
     let cids = Vec::from_iter(leaves(&master, &["refs", "-r", &text(&added["cid"])]));
     run(&master, &format!("cluster pin add {}", cids.join(" ")));
 
     let states = await_even(&master, &workers);
-    until("the master has no copy", || kept_by(&states, &master).is_empty());
+    until("the master has no copy", || {
+        kept_by(&states, &master).is_empty()
+    });
     assert_eq!((states.len(), groups(&master)), (PINS, 256));
     (master, workers)
 }
@@ -128,28 +180,49 @@ fn groups_split_without_losing_a_copy_also_on_an_offline_member() {
 
     workers.push(worker(&master, "new", &[]));
     let new = workers.last().unwrap().peer.clone();
-    states_when(&master, "the new worker has shares of split groups", |states| {
-        for (cid, copies) in states {
-            let made = copies.values().filter(|state| ["pinned", "away"].contains(&state.as_str())).count();
-            assert!(made >= 2, "{cid}: {copies:?}");
-        }
-        // A copy that was dropped by mistake does not stay around.
-        for worker in &workers {
-            worker.ok(&["repo", "gc"]);
-        }
-        held_by(states, &new).len() > PINS / 10 && groups(&master) == 256 + SPLITTING
-    });
+    states_when(
+        &master,
+        "the new worker has shares of split groups",
+        |states| {
+            for (cid, copies) in states {
+                let made = copies
+                    .values()
+                    .filter(|state| ["pinned", "away"].contains(&state.as_str()))
+                    .count();
+                assert!(made >= 2, "{cid}: {copies:?}");
+            }
+            // A copy that was dropped by mistake does not stay around.
+            for worker in &workers {
+                worker.ok(&["repo", "gc"]);
+            }
+            held_by(states, &new).len() > PINS / 10 && groups(&master) == 256 + SPLITTING
+        },
+    );
 
     // A new leader reads the subgroups from its state.
     let swarm = master.swarm[0].clone();
-    let master = Daemon::start(&master.kill(), &Start { swarm: &swarm, ..Start::default() });
+    let master = Daemon::start(
+        &master.kill(),
+        &Start {
+            swarm: &swarm,
+            ..Start::default()
+        },
+    );
     until("it leads", || groups(&master) == 256 + SPLITTING);
     workers.push(Daemon::start(&offline, &Start::default()));
     let states = await_even(&master, &workers);
 
-    run(&master, &format!("cluster pin rm {}", Vec::from_iter(states.keys().cloned()).join(" ")));
+    run(
+        &master,
+        &format!(
+            "cluster pin rm {}",
+            Vec::from_iter(states.keys().cloned()).join(" ")
+        ),
+    );
     for worker in &workers {
-        until("its copies are gone", || kept_by(&states, worker).is_empty());
+        until("its copies are gone", || {
+            kept_by(&states, worker).is_empty()
+        });
     }
 }
 
@@ -168,7 +241,8 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     let drained = await_even(&master, &workers);
 
     // The worker that has most of its former pins.
-    workers.sort_by_key(|worker| (&held_by(&before, &peer) & &held_by(&drained, &worker.peer)).len());
+    workers
+        .sort_by_key(|worker| (&held_by(&before, &peer) & &held_by(&drained, &worker.peer)).len());
     let lost = workers.pop().unwrap();
     let lost_peer = lost.peer.clone();
     let lost_repo = lost.kill();
@@ -177,7 +251,11 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     let returning = Daemon::start(&repo, &Start::default());
     run(&master, &format!("cluster undrain {peer}"));
     let states = states_when(&master, "it has new shares", |states| {
-        held_by(states, &peer).iter().filter(|cid| states[*cid][&peer] == "pinned").count() > PINS / 8
+        held_by(states, &peer)
+            .iter()
+            .filter(|cid| states[*cid][&peer] == "pinned")
+            .count()
+            > PINS / 8
     });
     let mut lacking = &held_by(&before, &peer) & &held_by(&states, &lost_peer);
     lacking.retain(|cid| complete(&states[cid]) < 2);
@@ -191,7 +269,9 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
 #[test]
 fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
     let Ok(program) = std::env::var("IPFS_KIT_RELEASED") else {
-        return loudly("SKIPPED: split groups on a released worker; tests/rigs/released.sh runs them");
+        return loudly(
+            "SKIPPED: split groups on a released worker; tests/rigs/released.sh runs them",
+        );
     };
     let folder = tempfile::tempdir().unwrap();
     let (master, mut workers) = before_split(folder.path(), &program);
@@ -200,14 +280,24 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
 
     // A brief absence must not cost it its place.
     master.status_when("it is lost", |status| {
-        status["members"].as_array().unwrap().iter().any(|it| it["state"] == "lost")
+        status["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["state"] == "lost")
     });
     assert_eq!(groups(&master), 256);
     run(&master, "cluster config set pins.repair_delay 1");
     workers.push(worker(&master, "ninth", &[]));
     until("the groups split", || groups(&master) == 256 + SPLITTING);
 
-    let released = Daemon::start(&repo, &Start { program: &program, ..Start::default() });
+    let released = Daemon::start(
+        &repo,
+        &Start {
+            program: &program,
+            ..Start::default()
+        },
+    );
     await_even(&master, &workers);
 
     // It takes copies again when the other workers are too few.
@@ -228,6 +318,10 @@ fn the_groups_of_a_full_member_move_to_members_with_room() {
 
     let cids = Vec::from_iter((1..=18).map(|seed| add(&master, data(seed, 1))));
     run(&master, &format!("cluster pin add {}", cids.join(" ")));
-    let states = states_when(&master, "each pin has two holders, both with a copy", is_settled);
+    let states = states_when(
+        &master,
+        "each pin has two holders, both with a copy",
+        is_settled,
+    );
     assert!(held_by(&states, &full.peer).len() <= 4, "{states:?}");
 }

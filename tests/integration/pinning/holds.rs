@@ -18,18 +18,35 @@ fn a_second_name_with_an_expiry_leaves_the_first_pin() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let cid = add(&master, "released");
-    run(&master, &format!("cluster pin add {cid} --name release --wait"));
+    run(
+        &master,
+        &format!("cluster pin add {cid} --name release --wait"),
+    );
 
-    run(&master, &format!("cluster pin add {cid} --name preview --expire-in 1ms"));
-    until("the preview expires", || listed(&master, "--name preview").is_empty());
+    run(
+        &master,
+        &format!("cluster pin add {cid} --name preview --expire-in 1ms"),
+    );
+    until("the preview expires", || {
+        listed(&master, "--name preview").is_empty()
+    });
     assert_eq!(listed(&master, "--name release"), [cid.as_str()]);
 
-    run(&master, &format!("cluster pin add {cid} --name preview --expire-in 1h"));
+    run(
+        &master,
+        &format!("cluster pin add {cid} --name preview --expire-in 1h"),
+    );
     assert!(refusal(&master, &format!("cluster pin update {cid} {ABSENT}")).contains("--name"));
-    assert!(said(&master, &format!("cluster pin rm {cid} --name preview")).contains("other pins still keep"));
+    assert!(
+        said(&master, &format!("cluster pin rm {cid} --name preview"))
+            .contains("other pins still keep")
+    );
     assert!(survives_gc(&master, &cid));
 
-    run(&master, &format!("cluster pin add {cid} --name preview --expire-in 1h"));
+    run(
+        &master,
+        &format!("cluster pin add {cid} --name preview --expire-in 1h"),
+    );
     assert!(said(&master, &format!("cluster pin rm {cid}")).contains("release, preview"));
     assert!(listed(&master, "").is_empty());
 }
@@ -39,27 +56,40 @@ fn a_root_has_the_copies_of_its_strongest_hold() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let cid = add(&master, "evidence");
-    run(&master, &format!("cluster pin add {cid} --owner legal --copies 3"));
+    run(
+        &master,
+        &format!("cluster pin add {cid} --owner legal --copies 3"),
+    );
 
-    for line in
-        [format!("add {cid} --owner ci --copies 1"), format!("add {cid}"), format!("rm {cid}"), format!("add {cid}")]
-    {
+    for line in [
+        format!("add {cid} --owner ci --copies 1"),
+        format!("add {cid}"),
+        format!("rm {cid}"),
+        format!("add {cid}"),
+    ] {
         run(&master, &format!("cluster pin {line}"));
         assert_eq!(target(&master, &cid), 3, "after {line}");
     }
 
     run(&master, "cluster config set pins.max_copies 5");
     run(&master, "cluster config set pins.target_copies 4");
-    until("the plain pin is the strongest", || target(&master, &cid) == 4);
+    until("the plain pin is the strongest", || {
+        target(&master, &cid) == 4
+    });
     run(&master, "cluster config set pins.target_copies 2");
-    until("legal's pin is the strongest again", || target(&master, &cid) == 3);
+    until("legal's pin is the strongest again", || {
+        target(&master, &cid) == 3
+    });
 
     run(&master, &format!("cluster pin add {cid} --copies 5"));
     assert!(said(&master, &format!("cluster pin add {cid}")).contains("had 5 copies"));
     run(&master, &format!("cluster pin rm {cid} --owner legal"));
     assert_eq!(target(&master, &cid), 2);
 
-    run(&master, &format!("cluster pin add {cid} --name release --copies 3"));
+    run(
+        &master,
+        &format!("cluster pin add {cid} --name release --copies 3"),
+    );
     assert!(said(&master, &format!("cluster pin add {cid} --copies 1")).contains("'release'"));
     assert_eq!(target(&master, &cid), 3);
     assert!(refusal(&master, "cluster pin rm --owner * --all").contains("no pattern"));
@@ -70,7 +100,10 @@ fn removing_an_update_that_was_not_copied_gives_the_old_pin_back() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let old = add(&master, "old");
-    run(&master, &format!("cluster pin add {old} --name site --wait"));
+    run(
+        &master,
+        &format!("cluster pin add {old} --name site --wait"),
+    );
 
     run(&master, &format!("cluster pin update {old} {ABSENT}"));
     let note = said(&master, &format!("cluster pin rm {ABSENT}"));
@@ -82,7 +115,10 @@ fn removing_an_update_that_was_not_copied_gives_the_old_pin_back() {
     run(&master, &format!("cluster pin update {old} {new} --wait"));
     run(&master, &format!("cluster pin rm {new}"));
     run(&master, &format!("cluster pin add {old} --owner ci"));
-    run(&master, &format!("cluster pin update {old} {ABSENT} --owner ci"));
+    run(
+        &master,
+        &format!("cluster pin update {old} {ABSENT} --owner ci"),
+    );
     run(&master, "cluster pin rm --owner ci --all");
     assert!(listed(&master, "").is_empty());
 }
@@ -98,8 +134,16 @@ fn why_and_usage_name_owners_and_members() {
 
     run(&master, &format!("files cp /ipfs/{file} /file"));
     let root = said(&master, "files stat --hash /").trim().to_owned();
-    run(&master, &format!("cluster pin add {root} --owner legal --copies 2 --min-copies 2 --wait"));
-    run(&master, &format!("cluster pin add {file} --owner ci --copies 2 --min-copies 2 --expire-in 1h --wait"));
+    run(
+        &master,
+        &format!("cluster pin add {root} --owner legal --copies 2 --min-copies 2 --wait"),
+    );
+    run(
+        &master,
+        &format!(
+            "cluster pin add {file} --owner ci --copies 2 --min-copies 2 --expire-in 1h --wait"
+        ),
+    );
 
     let why = run(&leecher, &format!("why {file}"));
     assert_eq!(column(&why["cluster"][0]["holds"], "owner"), ["ci"]);
@@ -108,18 +152,36 @@ fn why_and_usage_name_owners_and_members() {
     assert_eq!(why["cluster"][1]["inside"], root);
     assert!(column(&why["cluster"][1]["copies"], "peer").contains(&worker.peer.to_string()));
 
-    let other_version = ipfs_kit::base::cid::parse(&root).unwrap().into_v1().unwrap();
+    let other_version = ipfs_kit::base::cid::parse(&root)
+        .unwrap()
+        .into_v1()
+        .unwrap();
     let why = said(&master, &format!("why {other_version}"));
-    assert!(why.contains("pin (legal), 2 copies, until it is removed") && why.contains("  files"), "{why}");
+    assert!(
+        why.contains("pin (legal), 2 copies, until it is removed") && why.contains("  files"),
+        "{why}"
+    );
 
     for block in said(&worker, "refs local").lines() {
-        assert!(said(&worker, &format!("why {block}")).contains("cluster copy"), "{block}");
+        assert!(
+            said(&worker, &format!("why {block}")).contains("cluster copy"),
+            "{block}"
+        );
     }
 
     let usage = run(&leecher, "cluster usage");
     assert_eq!(column(&usage["owners"], "owner"), ["legal", "ci"]);
-    assert_eq!([&usage["owners"][1]["bytes"], &usage["owners"][1]["copied_bytes"]], [5_000, 10_000]);
-    assert_eq!(usage["members"][1]["bytes"], 5_000 + usage["owners"][0]["bytes"].as_u64().unwrap());
+    assert_eq!(
+        [
+            &usage["owners"][1]["bytes"],
+            &usage["owners"][1]["copied_bytes"]
+        ],
+        [5_000, 10_000]
+    );
+    assert_eq!(
+        usage["members"][1]["bytes"],
+        5_000 + usage["owners"][0]["bytes"].as_u64().unwrap()
+    );
 
     worker.kill();
     assert!(refusal(&master, &format!("why {file}")).contains("did not say"));

@@ -7,7 +7,10 @@ use super::*;
 #[test]
 fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, file) = (founder(&folder.path().join("master"), &[]), folder.path().join("pins.json"));
+    let (master, file) = (
+        founder(&folder.path().join("master"), &[]),
+        folder.path().join("pins.json"),
+    );
     let pins = [
         json!({"cid": inline(0), "name": "Größe", "metadata": {"k": "v"}, "expire_at": "2100-01-01T01:00:00+01:00",
             "replication_factor_min": 2, "replication_factor_max": 3, "type": "pin", "allocations": []}),
@@ -16,9 +19,15 @@ fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
         json!({"cid": inline(2), "expire_at": "2020-01-01T00:00:00Z"}),
         json!({"cid": inline(3), "type": "shard-pin"}),
     ];
-    let (lines, command) =
-        (pins.each_ref().map(Value::to_string).join("\r\n"), format!("cluster pin import {}", file.display()));
-    for (last, why) in [(r#"{"cid": "x"}"#, "pin 5"), (r#"{"cid": "#, "line 5"), ("{}", "`cid`")] {
+    let (lines, command) = (
+        pins.each_ref().map(Value::to_string).join("\r\n"),
+        format!("cluster pin import {}", file.display()),
+    );
+    for (last, why) in [
+        (r#"{"cid": "x"}"#, "pin 5"),
+        (r#"{"cid": "#, "line 5"),
+        ("{}", "`cid`"),
+    ] {
         std::fs::write(&file, format!("{lines}\n{last}")).unwrap();
         assert!(refusal(&master, &command).contains(why), "{last}");
     }
@@ -26,18 +35,27 @@ fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
 
     let marked = format!("\u{feff}{lines}");
     let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [lines.into_bytes(), marked.into_bytes(), utf16, serde_json::to_vec_pretty(&pins).unwrap()] {
+    for bytes in [
+        lines.into_bytes(),
+        marked.into_bytes(),
+        utf16,
+        serde_json::to_vec_pretty(&pins).unwrap(),
+    ] {
         std::fs::write(&file, bytes).unwrap();
         assert_eq!(
             run(&master, &command),
             json!({"imported": 2, "direct": 1, "fewer_copies": 1, "owned": 0, "expired": 1, "shards": 1})
         );
         let pin = &run(&master, "cluster pin ls --name Größe --label k=v")["pins"][0];
-        assert_eq!([&pin["expires_ms"], &pin["target"]], [4_102_444_800_000u64, 3]);
+        assert_eq!(
+            [&pin["expires_ms"], &pin["target"]],
+            [4_102_444_800_000u64, 3]
+        );
     }
 
     // More than one request, log entry and page.
-    let many = Vec::from_iter((10..2_110).map(|n| json!({"cid": inline(n), "name": format!("n{n:04}")})));
+    let many =
+        Vec::from_iter((10..2_110).map(|n| json!({"cid": inline(n), "name": format!("n{n:04}")})));
     std::fs::write(&file, json!(many).to_string()).unwrap();
     run(&master, &command);
     assert_eq!(listed(&master, "--name n*"), column(&json!(many), "cid"));

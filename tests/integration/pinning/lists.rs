@@ -9,7 +9,11 @@ fn a_list_of_cids_is_imported_and_an_empty_one_refused() {
     let file = folder.path().join("pins");
     let command = format!("cluster pin import {}", file.display());
 
-    let list = format!("\u{feff}# ours\r\n{}\r\n\r\n /ipfs/{} \r\n", inline(0), inline(1));
+    let list = format!(
+        "\u{feff}# ours\r\n{}\r\n\r\n /ipfs/{} \r\n",
+        inline(0),
+        inline(1)
+    );
     for (content, why) in [
         ("", "no pins"),
         (" \n", "no pins"),
@@ -33,7 +37,13 @@ fn a_list_of_cids_is_imported_and_an_empty_one_refused() {
 fn the_list_of_one_cluster_is_imported_into_another() {
     let folder = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| founder(&folder.path().join(name), &[]));
-    run(&old, &format!("cluster pin add {} --name a --label k=v --expire-in 1h --copies 3", inline(0)));
+    run(
+        &old,
+        &format!(
+            "cluster pin add {} --name a --label k=v --expire-in 1h --copies 3",
+            inline(0)
+        ),
+    );
     run(&old, &format!("cluster pin add {} --owner ci", inline(1)));
 
     let file = folder.path().join("pins.json");
@@ -41,9 +51,13 @@ fn the_list_of_one_cluster_is_imported_into_another() {
     let output = run(&new, &format!("cluster pin import {}", file.display()));
     assert_eq!([&output["imported"], &output["owned"]], [2, 1]);
 
-    let [before, after] = [&old, &new].map(|master| run(master, "cluster pin ls --name a")["pins"][0].clone());
+    let [before, after] =
+        [&old, &new].map(|master| run(master, "cluster pin ls --name a")["pins"][0].clone());
     for key in ["cid", "labels", "expires_ms", "target"] {
-        assert!(!after[key].is_null() && after[key] == before[key], "{key} of {after}");
+        assert!(
+            !after[key].is_null() && after[key] == before[key],
+            "{key} of {after}"
+        );
     }
 }
 
@@ -54,7 +68,9 @@ fn an_add_that_ends_an_expiry_says_so() {
     let says_so = |options: &[&str]| {
         let output = master.run(&[&["cluster", "pin", "add", ABSENT], options].concat());
         assert!(output.status.success());
-        String::from_utf8(output.stderr).unwrap().contains("was to expire at")
+        String::from_utf8(output.stderr)
+            .unwrap()
+            .contains("was to expire at")
     };
 
     assert!(!says_so(&["--expire-in", "1h"]));

@@ -43,8 +43,12 @@ fn lost_copies_are_fetched_again() {
 
     lose_packs(&worker, &server);
     assert!(!reads(&worker, &cids[0]));
-    until("the worker has them again", || cids.iter().all(|cid| reads(&worker, cid)));
-    until("they count", || listed(&master, "--state pinned").len() == 2);
+    until("the worker has them again", || {
+        cids.iter().all(|cid| reads(&worker, cid))
+    });
+    until("they count", || {
+        listed(&master, "--state pinned").len() == 2
+    });
 }
 
 #[test]
@@ -52,7 +56,8 @@ fn a_lost_copy_stops_counting_at_once_and_counts_when_its_blocks_are_back() {
     let folder = tempfile::tempdir().unwrap();
     let server = Server::start();
     let master = founder(&folder.path().join("master"), &[]);
-    let [added, returned] = ["added again", "returns by itself"].map(|content| add(&master, content));
+    let [added, returned] =
+        ["added again", "returns by itself"].map(|content| add(&master, content));
     pin(&master, &added, 1);
     pin(&master, &returned, 1);
 
@@ -61,10 +66,14 @@ fn a_lost_copy_stops_counting_at_once_and_counts_when_its_blocks_are_back() {
     pin(&master, &intact, 1);
     assert!(!reads(&master, &added) && !reads(&master, &returned));
     assert_ne!(state(&master, &added), "pinned");
-    until("only the intact copy counts", || listed(&master, "--state pinned") == [intact.as_str()]);
+    until("only the intact copy counts", || {
+        listed(&master, "--state pinned") == [intact.as_str()]
+    });
 
     add(&master, "added again");
-    until("the added copy counts", || state(&master, &added) == "pinned");
+    until("the added copy counts", || {
+        state(&master, &added) == "pinned"
+    });
     assert_ne!(state(&master, &returned), "pinned");
 
     server.objects().extend(packs);

@@ -27,20 +27,34 @@ use crate::common::{Daemon, Start, eventually};
 const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 fn lone(repo: &Path, env: &[(&str, &str)]) -> Daemon {
-    Daemon::start(repo, &Start { env: env.to_vec(), ..Start::default() })
+    Daemon::start(
+        repo,
+        &Start {
+            env: env.to_vec(),
+            ..Start::default()
+        },
+    )
 }
 
 fn founder(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     let master = lone(repo, env);
     run(&master, "cluster init");
-    master.status_when("the cluster has tables", |status| status["feature_level"].as_u64() >= Some(5));
+    master.status_when("the cluster has tables", |status| {
+        status["feature_level"].as_u64() >= Some(5)
+    });
     master
 }
 
 fn member(master: &Daemon, name: &str, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let (token, address) =
-        (text(&run(master, &format!("cluster token create --role {role}"))["token"]), master.address());
-    let start = Start { join: Some((&address, &token, role)), env: env.to_vec(), ..Start::default() };
+    let (token, address) = (
+        text(&run(master, &format!("cluster token create --role {role}"))["token"]),
+        master.address(),
+    );
+    let start = Start {
+        join: Some((&address, &token, role)),
+        env: env.to_vec(),
+        ..Start::default()
+    };
     Daemon::start(&master.repo.with_file_name(name), &start)
 }
 
@@ -53,28 +67,47 @@ fn refusal(daemon: &Daemon, line: &str) -> String {
 }
 
 fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no text")).to_owned()
+    value
+        .as_str()
+        .unwrap_or_else(|| panic!("{value} is no text"))
+        .to_owned()
 }
 
 /// One key of each object in a list.
 fn column(list: &Value, key: &str) -> Vec<String> {
-    list.as_array().unwrap().iter().map(|row| text(&row[key])).collect()
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| text(&row[key]))
+        .collect()
 }
 
 /// Adds a file without pinning it.
 fn add(daemon: &Daemon, content: impl AsRef<[u8]>) -> String {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(content.as_ref()).unwrap();
-    text(&daemon.json(&["add", "--pin=false", "--raw-leaves", file.path().to_str().unwrap()])["cid"])
+    text(
+        &daemon.json(&[
+            "add",
+            "--pin=false",
+            "--raw-leaves",
+            file.path().to_str().unwrap(),
+        ])["cid"],
+    )
 }
 
 /// A CID that contains its content.
 fn inline(number: u16) -> String {
-    ipfs_kit::base::cid::parse(&format!("f01550002{number:04x}")).unwrap().to_string()
+    ipfs_kit::base::cid::parse(&format!("f01550002{number:04x}"))
+        .unwrap()
+        .to_string()
 }
 
 fn listed(daemon: &Daemon, options: &str) -> Vec<String> {
-    column(&run(daemon, &format!("cluster pin ls {options}"))["pins"], "cid")
+    column(
+        &run(daemon, &format!("cluster pin ls {options}"))["pins"],
+        "cid",
+    )
 }
 
 fn survives_gc(daemon: &Daemon, cid: &str) -> bool {
@@ -87,5 +120,10 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 fn token(daemon: &Daemon, name_and_options: &str) -> String {
-    text(&run(daemon, &format!("auth create {name_and_options} --scope pinning"))["token"])
+    text(
+        &run(
+            daemon,
+            &format!("auth create {name_and_options} --scope pinning"),
+        )["token"],
+    )
 }

@@ -7,32 +7,66 @@ use serde_json::json;
 use super::{service::Tenant, *};
 
 fn endpoint(server: &Daemon) -> String {
-    format!("http://127.0.0.1:{}/pinning/", server.api.rsplit('/').next().unwrap())
+    format!(
+        "http://127.0.0.1:{}/pinning/",
+        server.api.rsplit('/').next().unwrap()
+    )
 }
 
 #[test]
 fn content_is_pinned_found_and_removed_at_a_service() {
     let folder = tempfile::tempdir().unwrap();
     let [server, client] = ["server", "client"].map(|name| lone(&folder.path().join(name), &[]));
-    let (key, url, cid) = (token(&server, "ann --max-bytes 100"), endpoint(&server), add(&client, "kept elsewhere"));
+    let (key, url, cid) = (
+        token(&server, "ann --max-bytes 100"),
+        endpoint(&server),
+        add(&client, "kept elsewhere"),
+    );
     run(&client, &format!("pin remote service add good {url} {key}"));
-    run(&client, &format!("pin remote service add wrong {url} hunter2"));
+    run(
+        &client,
+        &format!("pin remote service add wrong {url} hunter2"),
+    );
     for name in ["a&b", "c", "c"] {
-        let pin = run(&client, &format!("pin remote add --service good --name {name} {cid}"));
+        let pin = run(
+            &client,
+            &format!("pin remote add --service good --name {name} {cid}"),
+        );
         assert_eq!(pin, json!({"cid": cid, "name": name, "status": "pinned"}));
     }
     assert!(survives_gc(&server, &cid));
-    assert_eq!(run(&client, &format!("pin remote add --service good --background {ABSENT}"))["status"], "pinning");
-    assert_eq!(column(&run(&client, "pin remote ls --service good --name a&b")["pins"], "name"), ["a&b"]);
+    assert_eq!(
+        run(
+            &client,
+            &format!("pin remote add --service good --background {ABSENT}")
+        )["status"],
+        "pinning"
+    );
+    assert_eq!(
+        column(
+            &run(&client, "pin remote ls --service good --name a&b")["pins"],
+            "name"
+        ),
+        ["a&b"]
+    );
     let locations = run(&client, &format!("meta locations {cid}"));
-    assert_eq!(locations["locations"][1], json!({"peer": "good", "source": "remote"}));
+    assert_eq!(
+        locations["locations"][1],
+        json!({"peer": "good", "source": "remote"})
+    );
 
     let mut printed = String::new();
     for (line, why) in [
-        (format!("add --service good {}", add(&client, [0; 200])), "quota"),
+        (
+            format!("add --service good {}", add(&client, [0; 200])),
+            "quota",
+        ),
         (format!("service add good {url} hunter2"), "already present"),
         (format!("service add swapped hunter2 {url}"), "URL"),
-        (format!("service add long {url}pins hunter2"), "without /pins"),
+        (
+            format!("service add long {url}pins hunter2"),
+            "without /pins",
+        ),
         ("ls --service wrong".into(), "UNAUTHORIZED"),
         ("rm --service good --name c".into(), "--force"),
     ] {
@@ -42,13 +76,32 @@ fn content_is_pinned_found_and_removed_at_a_service() {
     }
     let services = run(&client, "pin remote service ls --stat");
     assert_eq!(services["services"][0]["pins"], json!([0, 1, 3, 1]));
-    printed.extend([services.to_string(), std::fs::read_to_string(client.repo.join("audit.log")).unwrap()]);
-    assert!(!printed.contains("hunter2") && !printed.contains(&key), "{printed}");
-    assert_eq!(client.repo.join("pinning-services.json").metadata().unwrap().permissions().mode() & 0o077, 0);
+    printed.extend([
+        services.to_string(),
+        std::fs::read_to_string(client.repo.join("audit.log")).unwrap(),
+    ]);
+    assert!(
+        !printed.contains("hunter2") && !printed.contains(&key),
+        "{printed}"
+    );
+    assert_eq!(
+        client
+            .repo
+            .join("pinning-services.json")
+            .metadata()
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o077,
+        0
+    );
 
     run(&client, "pin remote rm --service good --name c --force");
     assert!(survives_gc(&server, &cid));
-    run(&client, &format!("pin remote rm --service good --cid {cid}"));
+    run(
+        &client,
+        &format!("pin remote rm --service good --cid {cid}"),
+    );
     assert!(!survives_gc(&server, &cid));
     server.kill();
     assert!(refusal(&client, "pin remote ls --service good").contains("unreachable"));
@@ -59,10 +112,27 @@ fn content_is_pinned_found_and_removed_at_a_service() {
 fn a_long_list_is_read_in_pages_from_a_throttling_service() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone(folder.path(), &[]);
-    let (ann, mut cids) = (Tenant(&node, token(&node, "ann")), Vec::from_iter((0..1_010).map(inline)));
-    cids.iter().for_each(|cid| drop(ann.post("", json!({"cid": cid}))));
+    let (ann, mut cids) = (
+        Tenant(&node, token(&node, "ann")),
+        Vec::from_iter((0..1_010).map(inline)),
+    );
+    cids.iter()
+        .for_each(|cid| drop(ann.post("", json!({"cid": cid}))));
     cids.reverse();
     run(&node, "auth revoke ann");
-    run(&node, &format!("pin remote service add own {} {}", endpoint(&node), token(&node, "ann --rate-limit 1")));
-    assert_eq!(column(&run(&node, "pin remote ls --service own --status pinning,pinned")["pins"], "cid"), cids);
+    run(
+        &node,
+        &format!(
+            "pin remote service add own {} {}",
+            endpoint(&node),
+            token(&node, "ann --rate-limit 1")
+        ),
+    );
+    assert_eq!(
+        column(
+            &run(&node, "pin remote ls --service own --status pinning,pinned")["pins"],
+            "cid"
+        ),
+        cids
+    );
 }

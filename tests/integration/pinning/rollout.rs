@@ -6,12 +6,17 @@ use super::{
 };
 
 fn succeeds(daemon: &Daemon, line: &str) -> bool {
-    daemon.run(&Vec::from_iter(line.split_whitespace())).status.success()
+    daemon
+        .run(&Vec::from_iter(line.split_whitespace()))
+        .status
+        .success()
 }
 
 /// Waits until the member is ready, and has this reason for not being settled.
 fn await_reason(member: &Daemon, reason: &str) {
-    until(reason, || refusal(member, "status --settled").contains(reason));
+    until(reason, || {
+        refusal(member, "status --settled").contains(reason)
+    });
 }
 
 fn restart(member: Daemon) -> Daemon {
@@ -21,7 +26,9 @@ fn restart(member: Daemon) -> Daemon {
 }
 
 fn objections(daemon: &Daemon, arguments: &str) -> String {
-    let output = daemon.run(&Vec::from_iter(format!("cluster ok-to-stop {arguments}").split_whitespace()));
+    let output = daemon.run(&Vec::from_iter(
+        format!("cluster ok-to-stop {arguments}").split_whitespace(),
+    ));
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
@@ -35,8 +42,12 @@ fn a_replacement_settles_when_the_copies_are_back() {
     let replaced = worker(&master, "replaced", &[]);
     let cid = add(&staying, "two copies");
     run(&master, &format!("cluster pin add {cid} {ABSENT}"));
-    until("both workers have a copy", || run(&master, &format!("cluster pin status {cid}"))["complete"] == 2);
-    until("a pin that no one has is not awaited", || succeeds(&staying, "status --settled"));
+    until("both workers have a copy", || {
+        run(&master, &format!("cluster pin status {cid}"))["complete"] == 2
+    });
+    until("a pin that no one has is not awaited", || {
+        succeeds(&staying, "status --settled")
+    });
 
     // The leader still has the report of the killed worker.
     let gone = replaced.peer.clone();
@@ -48,11 +59,17 @@ fn a_replacement_settles_when_the_copies_are_back() {
     let new = restart(new);
     await_reason(&new, "pins lack copies");
     let staying = restart(staying);
-    until("a member with its disk is not held", || succeeds(&staying, "status --settled"));
+    until("a member with its disk is not held", || {
+        succeeds(&staying, "status --settled")
+    });
 
-    until("the old worker is removed", || succeeds(&master, &format!("cluster remove {gone} --force")));
+    until("the old worker is removed", || {
+        succeeds(&master, &format!("cluster remove {gone} --force"))
+    });
     until("the new one settles", || succeeds(&new, "status --settled"));
-    let holders = [&master, &staying, &new].into_iter().filter(|node| succeeds(node, &format!("--offline cat {cid}")));
+    let holders = [&master, &staying, &new]
+        .into_iter()
+        .filter(|node| succeeds(node, &format!("--offline cat {cid}")));
     assert!(holders.count() >= 2);
 }
 
@@ -61,20 +78,30 @@ fn a_new_master_settles_when_all_voters_answer() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(&folder.path().join("first"), &[]);
     let second = member(&first, "second", "master", &[]);
-    until("a spare master needs no vote", || succeeds(&second, "status --settled"));
+    until("a spare master needs no vote", || {
+        succeeds(&second, "status --settled")
+    });
     let third = member(&first, "third", "master", &[]);
-    until("one of three can stop", || succeeds(&second, &format!("cluster ok-to-stop {}", first.peer)));
+    until("one of three can stop", || {
+        succeeds(&second, &format!("cluster ok-to-stop {}", first.peer))
+    });
 
     let gone = third.peer.clone();
-    until("the last one votes", || succeeds(&third, "status --settled"));
+    until("the last one votes", || {
+        succeeds(&third, "status --settled")
+    });
     drop(third);
     assert!(objections(&first, &second.peer).contains("of 3 voting masters"));
     let new = member(&first, "new", "master", &[]);
     await_reason(&new, "no vote yet");
 
-    until("the old master is removed", || succeeds(&first, &format!("cluster remove {gone}")));
+    until("the old master is removed", || {
+        succeeds(&first, &format!("cluster remove {gone}"))
+    });
     until("the new one settles", || succeeds(&new, "status --settled"));
-    until("another can stop", || succeeds(&first, &format!("cluster ok-to-stop {}", second.peer)));
+    until("another can stop", || {
+        succeeds(&first, &format!("cluster ok-to-stop {}", second.peer))
+    });
 }
 
 #[test]
@@ -87,14 +114,21 @@ fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
     let cid = add(&first, "two copies");
     pin(&first, &cid, 2);
 
-    until("one worker can stop", || succeeds(&second, &format!("cluster ok-to-stop {}", first.peer)));
+    until("one worker can stop", || {
+        succeeds(&second, &format!("cluster ok-to-stop {}", first.peer))
+    });
     assert!(objections(&master, &format!("{} {}", first.peer, second.peer)).contains(&cid));
     assert!(objections(&master, &format!("{} --destroy", first.peer)).contains(&cid));
     assert!(objections(&first, &master.peer).contains("0 of 1 voting masters"));
     assert!(refusal(&master, "cluster ok-to-stop nobody").contains("no member is called nobody"));
 
     run(&master, &format!("cluster drain {}", first.peer));
-    until("its copy has moved", || succeeds(&master, &format!("cluster ok-to-stop {} --destroy", first.peer)));
+    until("its copy has moved", || {
+        succeeds(
+            &master,
+            &format!("cluster ok-to-stop {} --destroy", first.peer),
+        )
+    });
     assert!(succeeds(&master, &format!("--offline cat {cid}")));
 
     // A crash counts before the leader has missed a heartbeat.
@@ -110,7 +144,13 @@ fn removed_masters_can_be_switched_off_at_once() {
     let first = founder(&folder.path().join("first"), &[]);
     let others = ["second", "third"].map(|name| member(&first, name, "master", &[]));
     first.status_when("all vote", |status| {
-        status["members"].as_array().unwrap().iter().filter(|member| member["voter"] == true).count() == 3
+        status["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|member| member["voter"] == true)
+            .count()
+            == 3
     });
 
     for other in others {

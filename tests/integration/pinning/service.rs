@@ -9,9 +9,21 @@ pub struct Tenant<'a>(pub &'a Daemon, pub String);
 
 impl Tenant<'_> {
     fn call(&self, method: &str, rest: &str, body: &Value) -> (u16, Value) {
-        let headers = [("Authorization", &*format!("Bearer {}", self.1)), ("Content-Type", "application/json")];
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let (status, _, reply) = http(self.0, &format!("{method} /pinning/pins{rest}"), &headers, body);
+        let headers = [
+            ("Authorization", &*format!("Bearer {}", self.1)),
+            ("Content-Type", "application/json"),
+        ];
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let (status, _, reply) = http(
+            self.0,
+            &format!("{method} /pinning/pins{rest}"),
+            &headers,
+            body,
+        );
         (status, serde_json::from_str(&reply).unwrap_or_default())
     }
 
@@ -26,48 +38,80 @@ impl Tenant<'_> {
     /// Returns the path of the new request.
     pub fn post(&self, rest: &str, pin: Value) -> String {
         let (status, reply) = self.call("POST", rest, &pin);
-        assert!(status == 202 && text(&reply["delegates"][0]).contains("/p2p/"), "{reply}");
+        assert!(
+            status == 202 && text(&reply["delegates"][0]).contains("/p2p/"),
+            "{reply}"
+        );
         format!("/{}", text(&reply["requestid"]))
     }
 
     pub fn wait(&self, path: &str, status: &str) -> Value {
-        eventually(status, || Some(self.get(path)).filter(|reply| reply["status"] == status))
+        eventually(status, || {
+            Some(self.get(path)).filter(|reply| reply["status"] == status)
+        })
     }
 }
 
 /// `holder` stores what `server` accepts. Only the origins lead to the source.
 fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
     let source = lone(&server.repo.with_file_name("source"), &[]);
-    let [ann, bob] = ["ann --max-pins 2 --max-bytes 1000", "ann2"].map(|name| Tenant(server, token(server, name)));
+    let [ann, bob] = ["ann --max-pins 2 --max-bytes 1000", "ann2"]
+        .map(|name| Tenant(server, token(server, name)));
     let [shared, other] = [1, 2].map(|byte| add(&source, [byte; 600]));
     let pin = |cid: &str| json!({"cid": cid, "origins": [source.address()]});
     let (anns, bobs) = (ann.post("", pin(&shared)), bob.post("", pin(&shared)));
     assert_eq!(ann.wait(&anns, "pinned")["info"]["dag_size"], "600");
     bob.wait(&bobs, "pinned");
-    assert_eq!([&ann.get("")["count"], &ann.get(&bobs)["error"]["reason"]], [&json!(1), &json!("NOT_FOUND")]);
-    assert_eq!([ann.delete(&bobs), ann.call("POST", &bobs, &pin(&other)).0, bob.delete(&bobs)], [404, 404, 202]);
+    assert_eq!(
+        [&ann.get("")["count"], &ann.get(&bobs)["error"]["reason"]],
+        [&json!(1), &json!("NOT_FOUND")]
+    );
+    assert_eq!(
+        [
+            ann.delete(&bobs),
+            ann.call("POST", &bobs, &pin(&other)).0,
+            bob.delete(&bobs)
+        ],
+        [404, 404, 202]
+    );
 
     let too_large = ann.post("", pin(&other));
-    assert!(text(&ann.wait(&too_large, "failed")["info"]["status_details"]).contains("400 are left"));
+    assert!(
+        text(&ann.wait(&too_large, "failed")["info"]["status_details"]).contains("400 are left")
+    );
     let (status, reply) = ann.call("POST", "", &pin(&shared));
-    assert_eq!((status, text(&reply["error"]["reason"])), (409, "INSUFFICIENT_FUNDS".into()));
-    until("what is over the quota goes", || !survives_gc(holder, &other));
+    assert_eq!(
+        (status, text(&reply["error"]["reason"])),
+        (409, "INSUFFICIENT_FUNDS".into())
+    );
+    until("what is over the quota goes", || {
+        !survives_gc(holder, &other)
+    });
 
     let waiting = ann.post(&anns, pin(ABSENT));
     assert_eq!(ann.delete(&anns), 404);
     assert!(survives_gc(holder, &shared));
     let replaced = ann.post(&waiting, pin(&other));
     ann.wait(&replaced, "pinned");
-    until("the replaced content goes", || !survives_gc(holder, &shared));
+    until("the replaced content goes", || {
+        !survives_gc(holder, &shared)
+    });
     assert!(survives_gc(holder, &other));
 
     // A replacement that is withdrawn, or fails, gives the old request back.
     assert_eq!(ann.delete(&ann.post(&replaced, pin(ABSENT))), 202);
     assert_eq!(ann.get(&replaced)["status"], "pinned");
-    ann.wait(&ann.post(&replaced, pin(&add(&source, [3; 1_200]))), "failed");
+    ann.wait(
+        &ann.post(&replaced, pin(&add(&source, [3; 1_200]))),
+        "failed",
+    );
     assert_eq!(ann.get(&replaced)["status"], "pinned");
     assert!(survives_gc(holder, &other));
-    assert_eq!(ann.call("POST", &replaced, &pin(ABSENT)).0, 409, "failed replacements count for the quota");
+    assert_eq!(
+        ann.call("POST", &replaced, &pin(ABSENT)).0,
+        409,
+        "failed replacements count for the quota"
+    );
 
     assert_eq!(ann.delete(&replaced), 202);
     until("the last content goes", || !survives_gc(holder, &other));
@@ -103,7 +147,10 @@ fn lists_filter_count_and_page_as_specified() {
     ann.post("", json!({"cid": ABSENT}));
     until("all are pinned", || ann.get("")["count"] == 12);
     let times = column(&ann.get("")["results"], "created");
-    assert!(times.len() == 10 && times.is_sorted_by(|a, b| a > b), "{times:?}");
+    assert!(
+        times.len() == 10 && times.is_sorted_by(|a, b| a > b),
+        "{times:?}"
+    );
     for (query, count) in [
         (&*format!("before={}", times[9]), 2),
         (&format!("before={}", times[9].replace('Z', "1Z")), 3),
@@ -119,12 +166,27 @@ fn lists_filter_count_and_page_as_specified() {
     ] {
         assert_eq!(ann.get(&format!("?{query}"))["count"], count, "{query}");
     }
-    for query in ["limit=0", "limit=1001", "status=done", "cid=x", "before=today", "meta=1", "match=x"] {
-        assert_eq!(ann.get(&format!("?{query}"))["error"]["reason"], "BAD_REQUEST", "{query}");
+    for query in [
+        "limit=0",
+        "limit=1001",
+        "status=done",
+        "cid=x",
+        "before=today",
+        "meta=1",
+        "match=x",
+    ] {
+        assert_eq!(
+            ann.get(&format!("?{query}"))["error"]["reason"],
+            "BAD_REQUEST",
+            "{query}"
+        );
     }
-    for pin in
-        [json!({}), json!({"cid": "x"}), json!({"cid": ABSENT, "name": "\0"}), json!({"cid": ABSENT, "origins": ["x"]})]
-    {
+    for pin in [
+        json!({}),
+        json!({"cid": "x"}),
+        json!({"cid": ABSENT, "name": "\0"}),
+        json!({"cid": ABSENT, "origins": ["x"]}),
+    ] {
         assert_eq!(ann.call("POST", "", &pin).0, 400, "{pin}");
     }
     run(&node, "auth revoke ann");
@@ -137,7 +199,10 @@ fn lists_filter_count_and_page_as_specified() {
 #[test]
 fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
-    let (node, source) = (lone(&folder.path().join("node"), &[]), lone(&folder.path().join("source"), &[]));
+    let (node, source) = (
+        lone(&folder.path().join("node"), &[]),
+        lone(&folder.path().join("source"), &[]),
+    );
     let (key, cid) = (token(&node, "ann"), add(&source, "fetched after the crash"));
     let path = Tenant(&node, key.clone()).post("", json!({"cid": cid}));
     let node = lone(&node.kill(), &[]);
@@ -178,6 +243,9 @@ fn tokens_of_two_members_cannot_share_a_name() {
     run(&worker, "auth revoke bob");
     let bob = token(&master, "bob --cluster");
     for member in [&master, &worker] {
-        assert_eq!(Tenant(member, bob.clone()).get(&request)["pin"]["cid"], inline(2));
+        assert_eq!(
+            Tenant(member, bob.clone()).get(&request)["pin"]["cid"],
+            inline(2)
+        );
     }
 }

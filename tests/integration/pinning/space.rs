@@ -11,13 +11,25 @@ const HASTY: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
 
 /// No two chunks are equal, also between seeds.
 pub fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
-    (0..mebibytes as u8 * 4).map(|chunk| [seed, chunk].repeat(128 << 10)).collect::<Vec<_>>().concat()
+    (0..mebibytes as u8 * 4)
+        .map(|chunk| [seed, chunk].repeat(128 << 10))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 pub fn disk(daemon: &Daemon) -> u64 {
-    let files = std::fs::read_dir(daemon.repo.join("blocks")).unwrap().flatten();
-    let segments = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "seg"));
-    segments.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+    let files = std::fs::read_dir(daemon.repo.join("blocks"))
+        .unwrap()
+        .flatten();
+    let segments = files.filter(|file| {
+        file.path()
+            .extension()
+            .is_some_and(|extension| extension == "seg")
+    });
+    segments
+        .filter_map(|file| file.metadata().ok())
+        .map(|metadata| metadata.len())
+        .sum()
 }
 
 fn has(daemon: &Daemon, cid: &str) -> bool {
@@ -25,13 +37,22 @@ fn has(daemon: &Daemon, cid: &str) -> bool {
 }
 
 pub fn pin(daemon: &Daemon, cid: &str, copies: u8) {
-    run(daemon, &format!("cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"));
+    run(
+        daemon,
+        &format!(
+            "cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"
+        ),
+    );
 }
 
 pub fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
     let worker = member(master, name, "worker", env);
     master.status_when("the worker is alive", |status| {
-        status["members"].as_array().unwrap().iter().any(|it| it["peer"] == worker.peer && it["state"] == "alive")
+        status["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["peer"] == worker.peer && it["state"] == "alive")
     });
     worker
 }
@@ -61,7 +82,10 @@ fn released_copies_and_uploads_go_and_users_content_stays() {
 
     // A file that shares blocks, and two that are blocks of the pin.
     let bytes = data(1, 4);
-    let own = [add(&worker, &bytes[..512 << 10]), add(&worker, &bytes[512 << 10..768 << 10])];
+    let own = [
+        add(&worker, &bytes[..512 << 10]),
+        add(&worker, &bytes[512 << 10..768 << 10]),
+    ];
     let fetched = add(&master, &bytes[768 << 10..1024 << 10]);
     worker.ok(&["cat", &fetched]);
 
@@ -110,7 +134,10 @@ fn a_pin_that_no_member_can_store_is_refused_unless_its_blocks_repeat() {
 
     let large = add(&source, data(1, 12));
     master.ok(&["block", "stat", &large]);
-    assert!(refusal(&master, &format!("cluster pin add {large}")).contains("too large for this cluster"));
+    assert!(
+        refusal(&master, &format!("cluster pin add {large}"))
+            .contains("too large for this cluster")
+    );
     assert!(listed(&master, "").is_empty());
 
     pin(&master, &add(&source, vec![0; 12 << 20]), 2);
@@ -124,8 +151,14 @@ fn an_oversized_pin_fills_no_holder_and_its_wait_fails() {
     let worker = worker(&master, "worker", &[SMALL]);
 
     let large = add(&master, data(1, 12));
-    let said = refusal(&master, &format!("cluster pin add {large} --copies 2 --min-copies 2 --wait --timeout 30s"));
-    assert!(said.contains("too few members have space") && said.contains("not enough space"), "{said}");
+    let said = refusal(
+        &master,
+        &format!("cluster pin add {large} --copies 2 --min-copies 2 --wait --timeout 30s"),
+    );
+    assert!(
+        said.contains("too few members have space") && said.contains("not enough space"),
+        "{said}"
+    );
     assert!(disk(&worker) < 2 * MIB);
 
     pin(&master, &add(&master, data(2, 2)), 2);
@@ -141,16 +174,34 @@ fn a_pin_that_hides_its_size_is_fetched_once_and_blocks_no_other() {
     let node = folder.path().join("node.json");
     let link = json!({"Hash": {"/": add(&source, data(1, 12))}, "Name": "small", "Tsize": 10});
     std::fs::write(&node, json!({"Links": [link]}).to_string()).unwrap();
-    let liar =
-        String::from_utf8(source.ok(&["dag", "put", "--store-codec", "dag-pb", node.to_str().unwrap()])).unwrap();
+    let liar = String::from_utf8(source.ok(&[
+        "dag",
+        "put",
+        "--store-codec",
+        "dag-pb",
+        node.to_str().unwrap(),
+    ]))
+    .unwrap();
 
-    assert!(refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s")).contains("storage.max"));
+    assert!(
+        refusal(
+            &master,
+            &format!("cluster pin add {liar} --wait --timeout 30s")
+        )
+        .contains("storage.max")
+    );
     // Asking again does not make an upload of what was fetched.
     master.ok(&["cluster", "pin", "add", liar.trim()]);
     pin(&master, &add(&source, data(2, 3)), 1);
 
-    let said = refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s"));
-    assert!(said.contains("not enough space") && disk(&master) < 5 * MIB, "{said}");
+    let said = refusal(
+        &master,
+        &format!("cluster pin add {liar} --wait --timeout 30s"),
+    );
+    assert!(
+        said.contains("not enough space") && disk(&master) < 5 * MIB,
+        "{said}"
+    );
 }
 
 #[test]
@@ -247,7 +298,11 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     let lost = founder(&folder.path().join("master"), &[]);
     let swarm = lost.swarm[0].clone();
     let token = text(&run(&lost, "cluster token create --role worker")["token"]);
-    let start = Start { join: Some((&swarm, &token, "worker")), env: vec![HASTY], ..Start::default() };
+    let start = Start {
+        join: Some((&swarm, &token, "worker")),
+        env: vec![HASTY],
+        ..Start::default()
+    };
     let worker = Daemon::start(&folder.path().join("worker"), &start);
 
     let [known, forgotten] = [1, 2].map(|seed| add(&lost, data(seed, 1)));
@@ -258,9 +313,21 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     let stopped = worker.kill();
     lost.kill();
 
-    let restored = binary().arg("--repo").arg(&repo).args(["cluster", "restore"]).arg(&backup).output().unwrap();
+    let restored = binary()
+        .arg("--repo")
+        .arg(&repo)
+        .args(["cluster", "restore"])
+        .arg(&backup)
+        .output()
+        .unwrap();
     assert!(restored.status.success(), "{restored:?}");
-    let master = Daemon::start(&repo, &Start { swarm: &swarm, ..Start::default() });
+    let master = Daemon::start(
+        &repo,
+        &Start {
+            swarm: &swarm,
+            ..Start::default()
+        },
+    );
     let worker = Daemon::start(&stopped, &start);
     pin(&master, &known, 2);
     await_reclaiming(&worker);
@@ -281,9 +348,19 @@ fn cluster_gc_collects_on_all_members_and_names_those_that_it_cannot_reach() {
     let garbage = [&master, &worker].map(|member| add(member, data(1, 2)));
     assert!(refusal(&worker, "cluster gc").contains("master"));
     let reply = run(&master, "cluster gc");
-    assert_eq!(column(&reply["members"], "peer"), [master.peer.as_str(), worker.peer.as_str()]);
-    assert!(reply["members"][1]["freed_bytes"].as_u64() > Some(MIB), "{reply}");
-    assert!([&master, &worker].iter().all(|member| has(member, &kept) && !has(member, &garbage[0])));
+    assert_eq!(
+        column(&reply["members"], "peer"),
+        [master.peer.as_str(), worker.peer.as_str()]
+    );
+    assert!(
+        reply["members"][1]["freed_bytes"].as_u64() > Some(MIB),
+        "{reply}"
+    );
+    assert!(
+        [&master, &worker]
+            .iter()
+            .all(|member| has(member, &kept) && !has(member, &garbage[0]))
+    );
 
     let peer = worker.peer.clone();
     worker.stop();
@@ -298,7 +375,10 @@ fn an_update_that_only_its_uploader_can_store_is_undone() {
     let master = founder(&folder.path().join("master"), &[]);
     let _worker = worker(&master, "worker", &[SMALL]);
     let old = add(&master, "old");
-    run(&master, &format!("cluster pin add {old} --name site --wait"));
+    run(
+        &master,
+        &format!("cluster pin add {old} --name site --wait"),
+    );
 
     let new = add(&master, data(1, 9));
     run(&master, &format!("cluster pin update {old} {new} --wait"));
@@ -314,7 +394,12 @@ fn the_local_input_of_a_removed_job_goes() {
     let input = tempfile::tempdir().unwrap();
     std::fs::write(input.path().join("a"), data(1, 2)).unwrap();
 
-    let job = text(&run(&master, &format!("job run hash --over {} --detach", input.path().display()))["id"]);
+    let job = text(
+        &run(
+            &master,
+            &format!("job run hash --over {} --detach", input.path().display()),
+        )["id"],
+    );
     run(&master, &format!("job wait {job}"));
     assert!(disk(&master) > 2 * MIB);
 
@@ -329,7 +414,13 @@ fn a_push_below_the_minimum_of_copies_moves_no_alias() {
     run(&master, "cluster config set pins.min_copies 2");
     let weights = add(&master, "weights");
 
-    assert!(refusal(&master, &format!("model push net {weights} --alias production")).contains("1 of the 2 copies"));
+    assert!(
+        refusal(
+            &master,
+            &format!("model push net {weights} --alias production")
+        )
+        .contains("1 of the 2 copies")
+    );
     assert_eq!(run(&master, "model ls")["versions"], json!([]));
 }
 
@@ -339,7 +430,10 @@ fn a_push_gets_its_copies_while_a_holder_is_away() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let [pusher, lost] = ["pusher", "lost"].map(|name| worker(&master, name, &[]));
-    run(&pusher, &format!("model push net {}", add(&pusher, "first")));
+    run(
+        &pusher,
+        &format!("model push net {}", add(&pusher, "first")),
+    );
     lost.kill();
 
     let weights = add(&pusher, "second");

@@ -15,25 +15,37 @@ const SMALL: &[(&str, &str)] = &[("IPFS_KIT_STORAGE_MAX", "32MiB"), HASTY];
 
 fn cluster(folder: &Path, workers: usize) -> (Daemon, Vec<Daemon>) {
     let master = founder(&folder.join("master"), &[HASTY]);
-    let workers: Vec<Daemon> = (0..workers).map(|number| worker(&master, &format!("w{number}"), SMALL)).collect();
+    let workers: Vec<Daemon> = (0..workers)
+        .map(|number| worker(&master, &format!("w{number}"), SMALL))
+        .collect();
     await_capacities(&master);
     (master, workers)
 }
 
 pub fn await_capacities(master: &Daemon) {
-    master.status_when("the cluster can keep parts", |status| status["feature_level"].as_u64() >= Some(6));
+    master.status_when("the cluster can keep parts", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
     until("all members have told their capacity", || {
-        run(master, "cluster usage")["members"].as_array().unwrap().iter().all(|member| member["disk_total"].is_u64())
+        run(master, "cluster usage")["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|member| member["disk_total"].is_u64())
     });
 }
 
 /// 24 files of 1 MiB, and one of 10 MiB in a subfolder. Returns their paths.
 fn write_folder(folder: &Path) -> Vec<String> {
     std::fs::create_dir_all(folder.join("deep")).unwrap();
-    let mut files: Vec<_> = (0..24).map(|number| (format!("f{number:02}"), data(number, 1))).collect();
+    let mut files: Vec<_> = (0..24)
+        .map(|number| (format!("f{number:02}"), data(number, 1)))
+        .collect();
     files.push(("deep/large".into(), data(99, 10)));
 
-    files.iter().for_each(|(name, bytes)| std::fs::write(folder.join(name), bytes).unwrap());
+    files
+        .iter()
+        .for_each(|(name, bytes)| std::fs::write(folder.join(name), bytes).unwrap());
     files.into_iter().map(|(name, _)| name).collect()
 }
 
@@ -73,28 +85,57 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     let first = add_folder(&master, &files);
     run(&master, &format!("cluster pin add {first}"));
     assert!(status_with(&master, &first, 2)["parts"]["total"].as_u64() > Some(20));
-    assert_eq!([listed(&master, ""), listed(&master, "--state pinned")], [[first.clone()], [first.clone()]]);
+    assert_eq!(
+        [listed(&master, ""), listed(&master, "--state pinned")],
+        [[first.clone()], [first.clone()]]
+    );
     let usage = run(&master, "cluster usage")["owners"][0].clone();
-    assert_eq!((usage["roots"].as_u64(), usage["bytes"].as_u64().unwrap() / MIB), (Some(1), 34));
+    assert_eq!(
+        (
+            usage["roots"].as_u64(),
+            usage["bytes"].as_u64().unwrap() / MIB
+        ),
+        (Some(1), 34)
+    );
 
     // A file is kept by the pin, and cannot be taken from it.
     let inner = text(&run(&master, &format!("files stat /ipfs/{first}/deep/large"))["cid"]);
-    assert_eq!(column(&run(&master, &format!("why {inner}"))["cluster"], "inside"), [first.as_str()]);
+    assert_eq!(
+        column(&run(&master, &format!("why {inner}"))["cluster"], "inside"),
+        [first.as_str()]
+    );
     let small = text(&run(&master, &format!("files stat /ipfs/{first}/f03"))["cid"]);
     until("`why` names the holders of a file's own part", || {
-        let named = column(&run(&master, &format!("why {small}"))["cluster"][0]["copies"], "peer");
+        let named = column(
+            &run(&master, &format!("why {small}"))["cluster"][0]["copies"],
+            "peer",
+        );
         let holders = workers.iter().filter(|worker| named.contains(&worker.peer));
-        holders.filter(|worker| worker.run(&["--offline", "cat", &small]).status.success()).count() == 2
+        holders
+            .filter(|worker| worker.run(&["--offline", "cat", &small]).status.success())
+            .count()
+            == 2
     });
     master.run(&["cluster", "pin", "rm", &inner]);
-    assert!(refusal(&master, &format!("cluster pin rm --owner part-of:{first} --all")).contains("follow its pins"));
+    assert!(
+        refusal(
+            &master,
+            &format!("cluster pin rm --owner part-of:{first} --all")
+        )
+        .contains("follow its pins")
+    );
 
     std::fs::write(files.join("f07"), data(50, 1)).unwrap();
     let second = add_folder(&master, &files);
     run(&master, &format!("cluster pin add {second}"));
     status_with(&master, &second, 2);
     let members = run(&master, "cluster usage")["members"].clone();
-    let copied: u64 = members.as_array().unwrap().iter().map(|member| member["bytes"].as_u64().unwrap()).sum();
+    let copied: u64 = members
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|member| member["bytes"].as_u64().unwrap())
+        .sum();
     assert!(copied < 80 * MIB, "{copied}");
     run(&master, &format!("cluster pin rm {first}"));
     until("the uploads go", || disk(&master) < 8 * MIB);
@@ -104,12 +145,25 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     let peer = lost.peer.clone();
     lost.kill();
     let parts = status_with(&master, &second, 1)["parts"].clone();
-    assert!(parts["lacking"].as_u64() > Some(0) && parts["more_at_risk"].is_boolean(), "{parts}");
+    assert!(
+        parts["lacking"].as_u64() > Some(0) && parts["more_at_risk"].is_boolean(),
+        "{parts}"
+    );
     assert_eq!(parts["at_risk"][0]["copies"], 1);
     let at_risk = column(&parts["at_risk"], "path");
-    assert!(at_risk.iter().any(|path| names.contains(&path[1..].to_owned())), "{at_risk:?}");
-    assert_eq!(listed(&master, "--state under-replicated"), [second.as_str()]);
-    master.status_when("one pin lacks copies", |status| status.to_string().contains("1 pin"));
+    assert!(
+        at_risk
+            .iter()
+            .any(|path| names.contains(&path[1..].to_owned())),
+        "{at_risk:?}"
+    );
+    assert_eq!(
+        listed(&master, "--state under-replicated"),
+        [second.as_str()]
+    );
+    master.status_when("one pin lacks copies", |status| {
+        status.to_string().contains("1 pin")
+    });
 
     run(&master, &format!("cluster remove {peer} --force"));
     status_with(&master, &second, 2);
@@ -117,7 +171,11 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     workers.push(master);
     let reader = reader(&workers);
     for name in &names {
-        assert!(reader.ok(&["cat", &format!("{second}/{name}")]) == std::fs::read(files.join(name)).unwrap(), "{name}");
+        assert!(
+            reader.ok(&["cat", &format!("{second}/{name}")])
+                == std::fs::read(files.join(name)).unwrap(),
+            "{name}"
+        );
     }
 
     run(&workers[0], &format!("cluster pin rm {second}"));
@@ -130,12 +188,23 @@ fn a_pin_that_hides_its_size_is_cut_when_it_outgrows_its_bound() {
     let folder = tempfile::tempdir().unwrap();
     let (master, workers) = cluster(folder.path(), 4);
 
-    let links: Vec<Value> = (0..12).map(|seed| json!({"/": add(&master, data(seed, 3))})).collect();
+    let links: Vec<Value> = (0..12)
+        .map(|seed| json!({"/": add(&master, data(seed, 3))}))
+        .collect();
     let node = folder.path().join("node.json");
-    let hidden: Vec<Value> = links.iter().map(|link| json!({"Hash": link, "Name": "", "Tsize": 1})).collect();
+    let hidden: Vec<Value> = links
+        .iter()
+        .map(|link| json!({"Hash": link, "Name": "", "Tsize": 1}))
+        .collect();
     std::fs::write(&node, json!({"Links": hidden}).to_string()).unwrap();
-    let root =
-        String::from_utf8(master.ok(&["dag", "put", "--store-codec", "dag-pb", node.to_str().unwrap()])).unwrap();
+    let root = String::from_utf8(master.ok(&[
+        "dag",
+        "put",
+        "--store-codec",
+        "dag-pb",
+        node.to_str().unwrap(),
+    ]))
+    .unwrap();
 
     run(&master, &format!("cluster pin add {root} --copies 1"));
     assert!(status_with(&master, &root, 1)["parts"]["members"].as_u64() > Some(1));
@@ -155,7 +224,9 @@ fn a_whole_copy_stays_until_the_parts_that_replace_it_are_copied() {
     let cid = add(&master, &bytes);
     assert!(run(&master, &format!("cluster pin add {cid} --wait"))["pins"][0]["parts"].is_null());
 
-    let workers: Vec<Daemon> = (0..3).map(|number| worker(&master, &format!("w{number}"), SMALL)).collect();
+    let workers: Vec<Daemon> = (0..3)
+        .map(|number| worker(&master, &format!("w{number}"), SMALL))
+        .collect();
     until("the workers have taken the pin over", || {
         master.ok(&["repo", "gc"]);
         let status = run(&master, &format!("cluster pin status {cid}"));
@@ -175,10 +246,16 @@ fn a_request_counts_all_its_parts_for_the_quota() {
 
     let cid = add(&source, data(1, 20));
     let pinned = tenant.wait(&tenant.post("", json!({"cid": cid})), "pinned");
-    assert_eq!(text(&pinned["info"]["dag_size"]).parse::<u64>().unwrap() / MIB, 20);
+    assert_eq!(
+        text(&pinned["info"]["dag_size"]).parse::<u64>().unwrap() / MIB,
+        20
+    );
     status_with(&master, &cid, 2);
 
-    let refused = tenant.wait(&tenant.post("", json!({"cid": add(&source, data(2, 20))})), "failed");
+    let refused = tenant.wait(
+        &tenant.post("", json!({"cid": add(&source, data(2, 20))})),
+        "failed",
+    );
     assert!(text(&refused["info"]["status_details"]).contains("quota"));
 }
 
@@ -202,7 +279,12 @@ fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
     until("the upload goes", || disk(&master) < 2 * MIB);
 
     // The block above the parts survives.
-    workers.sort_by_key(|worker| !worker.run(&["--offline", "block", "stat", &root]).status.success());
+    workers.sort_by_key(|worker| {
+        !worker
+            .run(&["--offline", "block", "stat", &root])
+            .status
+            .success()
+    });
     let lost = workers.pop().unwrap();
     let peer = lost.peer.clone();
     lost.kill();
@@ -212,7 +294,9 @@ fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
     let before = copies();
     let others = ["x", "y"].map(|name| worker(&master, name, SMALL));
     run(&master, &format!("cluster drain {}", workers[0].peer));
-    until("parts have moved", || copies() < before && used(&others) > 2 * MIB);
+    until("parts have moved", || {
+        copies() < before && used(&others) > 2 * MIB
+    });
     await_reclaiming(&workers[0]);
 
     run(&master, "dataset rm big@1");
@@ -226,7 +310,9 @@ fn a_version_follows_its_workers_into_a_new_cluster() {
     let (master, workers) = cluster(folder.path(), 3);
     let id = text(&push_dataset(&master, &folder.path().join("files"))["id"]);
     status_with(&master, &id, 2);
-    workers.iter().for_each(|worker| drop(run(worker, "dataset log big")));
+    workers
+        .iter()
+        .for_each(|worker| drop(run(worker, "dataset log big")));
     master.kill();
 
     let master = founder(&folder.path().join("new"), &[]);
@@ -237,7 +323,20 @@ fn a_version_follows_its_workers_into_a_new_cluster() {
         returned.push(worker(&master, &format!("w{number}"), &[]));
     }
 
-    until("the version is back", || master.run(&["dataset", "log", "big"]).status.success());
-    run(&master, &format!("dataset pull big -o {}", folder.path().join("pulled").display()));
-    assert_eq!(std::fs::read_dir(folder.path().join("pulled")).unwrap().count(), 80);
+    until("the version is back", || {
+        master.run(&["dataset", "log", "big"]).status.success()
+    });
+    run(
+        &master,
+        &format!(
+            "dataset pull big -o {}",
+            folder.path().join("pulled").display()
+        ),
+    );
+    assert_eq!(
+        std::fs::read_dir(folder.path().join("pulled"))
+            .unwrap()
+            .count(),
+        80
+    );
 }

@@ -34,20 +34,41 @@ impl Site {
         let folder = tempfile::tempdir().unwrap();
         let files = folder.path().join("files");
         fs::create_dir(&files).unwrap();
-        (0..count).for_each(|seed| fs::write(files.join(seed.to_string()), noise(seed, bytes as usize)).unwrap());
+        (0..count).for_each(|seed| {
+            fs::write(files.join(seed.to_string()), noise(seed, bytes as usize)).unwrap()
+        });
 
-        let master = founder(&folder.path().join("master"), &[("IPFS_KIT_STORAGE_MAX", "24MiB")]);
-        let start = |number: u8| worker(&master, &format!("w{number}"), &[("IPFS_KIT_STORAGE_MAX", "48MiB")]);
+        let master = founder(
+            &folder.path().join("master"),
+            &[("IPFS_KIT_STORAGE_MAX", "24MiB")],
+        );
+        let start = |number: u8| {
+            worker(
+                &master,
+                &format!("w{number}"),
+                &[("IPFS_KIT_STORAGE_MAX", "48MiB")],
+            )
+        };
         let workers = (0..5).map(start).collect();
         await_capacities(&master);
         settle(&files);
-        Site { proxy: Proxy::start(&master), master, workers, files, folder }
+        Site {
+            proxy: Proxy::start(&master),
+            master,
+            workers,
+            files,
+            folder,
+        }
     }
 
     fn command(&self, line: &str) -> Command {
         let mut command = binary();
-        command.args(line.split(' ')).args(["--api-url", &self.proxy.api, "--format", "json"]);
-        command.env("XDG_CACHE_HOME", self.folder.path().join("cache")).current_dir(self.folder.path());
+        command
+            .args(line.split(' '))
+            .args(["--api-url", &self.proxy.api, "--format", "json"]);
+        command
+            .env("XDG_CACHE_HOME", self.folder.path().join("cache"))
+            .current_dir(self.folder.path());
         command
     }
 
@@ -58,7 +79,10 @@ impl Site {
         if !out.status.success() {
             return Err(said);
         }
-        Ok((text(&serde_json::from_slice::<Value>(&out.stdout).unwrap()["cid"]), said))
+        Ok((
+            text(&serde_json::from_slice::<Value>(&out.stdout).unwrap()["cid"]),
+            said,
+        ))
     }
 
     /// Checks that the members have all that `add ARGUMENTS` would store.
@@ -125,7 +149,9 @@ fn the_next_version_of_a_small_folder_comes_from_its_holders() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn one_large_file_continues_after_an_interruption() {
     let site = Site::new(1, 60 * MIB);
-    let mut upload = site.proxy.pause_after(40 * MIB, site.command("cluster-add files/0"));
+    let mut upload = site
+        .proxy
+        .pause_after(40 * MIB, site.command("cluster-add files/0"));
     upload.kill().unwrap();
     upload.wait().unwrap();
     site.proxy.take_sent();
@@ -138,7 +164,10 @@ fn one_large_file_continues_after_an_interruption() {
     assert!(said.contains("only the cluster pins it"), "{said}");
     assert!(site.proxy.take_sent() < 26 * MIB);
     assert!(listed(&site.master, LEASES).is_empty());
-    assert_eq!(run(&site.master, &format!("cluster pin status {cid}"))["complete"], 2);
+    assert_eq!(
+        run(&site.master, &format!("cluster pin status {cid}"))["complete"],
+        2
+    );
     site.assert_kept(&cid, "files/0");
 
     run(&site.master, &format!("cluster pin rm {cid}"));
@@ -152,7 +181,9 @@ fn a_sharded_folder_passes_while_a_worker_is_down() {
     site.workers.pop().unwrap().kill();
 
     let arguments = "-r --max-directory-links 16 --max-hamt-fanout 8 files";
-    let (cid, said) = site.upload(&format!("add --copies 4 --min-copies 2 {arguments}")).unwrap();
+    let (cid, said) = site
+        .upload(&format!("add --copies 4 --min-copies 2 {arguments}"))
+        .unwrap();
     assert!(said.contains("of 4 copies"), "{said}");
     site.assert_kept(&cid, arguments);
 }
@@ -166,11 +197,19 @@ fn what_the_cluster_cannot_keep_is_refused_and_its_parts_can_be_removed() {
     assert!(site.proxy.take_sent() < MIB);
 
     site.workers.truncate(1);
-    let said = site.upload("add --copies 3 --min-copies 3 files/0").unwrap_err();
+    let said = site
+        .upload("add --copies 3 --min-copies 3 files/0")
+        .unwrap_err();
     assert!(said.contains("of the 3 copies that it needs"), "{said}");
     assert!(!listed(&site.master, LEASES).is_empty());
 
-    let advice = said.rsplit("'ipfs-kit ").next().unwrap().split('\'').next().unwrap();
+    let advice = said
+        .rsplit("'ipfs-kit ")
+        .next()
+        .unwrap()
+        .split('\'')
+        .next()
+        .unwrap();
     run(&site.master, advice);
     assert!(listed(&site.master, "").is_empty());
 }

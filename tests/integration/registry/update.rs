@@ -28,7 +28,12 @@ impl Setup {
     fn new() -> Setup {
         let scratch = tempfile::tempdir().unwrap();
         let daemon = super::alone(scratch.path(), "repo");
-        Setup { daemon, source: scratch.path().join("source"), out: scratch.path().join("out"), scratch }
+        Setup {
+            daemon,
+            source: scratch.path().join("source"),
+            out: scratch.path().join("out"),
+            scratch,
+        }
     }
 
     /// Pushes a version of entries such as `file=text`, `link>target` and `folder`.
@@ -50,13 +55,28 @@ impl Setup {
 
     /// By its CID, since a push of the folder would follow links.
     fn push(&self, options: &[&str]) {
-        let added = self.daemon.json(&[&["add", "-r", "--pin=false", self.source.to_str().unwrap()], options].concat());
-        self.daemon.ok(&["dataset", "push", "d", added["cid"].as_str().unwrap()]);
+        let added = self.daemon.json(
+            &[
+                &["add", "-r", "--pin=false", self.source.to_str().unwrap()],
+                options,
+            ]
+            .concat(),
+        );
+        self.daemon
+            .ok(&["dataset", "push", "d", added["cid"].as_str().unwrap()]);
     }
 
     fn run(&self, mut command: Command, args: &[&str]) -> Output {
         command.env("XDG_CACHE_HOME", self.scratch.path().join("cache"));
-        command.args(["--api-url", &self.daemon.api, "--format", "json", "dataset", "pull", "-o"]);
+        command.args([
+            "--api-url",
+            &self.daemon.api,
+            "--format",
+            "json",
+            "dataset",
+            "pull",
+            "-o",
+        ]);
         command.arg(&self.out).args(args).output().unwrap()
     }
 
@@ -69,7 +89,10 @@ impl Setup {
     fn assert_refused(&self, reference: &str, why: &str) {
         let before = tree(&self.out);
         let output = self.run(binary(), &[reference, "--update"]);
-        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(why), "{why}: {output:?}");
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(why),
+            "{why}: {output:?}"
+        );
         assert_eq!(tree(&self.out), before);
     }
 }
@@ -84,7 +107,11 @@ fn tree(folder: &Path) -> Tree {
         if path.is_symlink() {
             all.insert(name, format!(">{}", fs::read_link(path).unwrap().display()));
         } else if path.is_dir() {
-            all.extend(tree(&path).into_iter().map(|(below, what)| (name.join(below), what)));
+            all.extend(
+                tree(&path)
+                    .into_iter()
+                    .map(|(below, what)| (name.join(below), what)),
+            );
             all.insert(name, "/".into());
         } else {
             all.insert(name, fs::read_to_string(path).unwrap());
@@ -101,25 +128,41 @@ fn counts(pulled: &Value) -> [u64; 3] {
 fn only_differences_are_fetched_and_written() {
     let setup = Setup::new();
     let large: String = (0..150_000).map(|n| n.to_string()).collect();
-    setup.version(&format!("same/a=1 same.txt=2 gone/deep/b=3 old=moved edit=4 large={large}"));
+    setup.version(&format!(
+        "same/a=1 same.txt=2 gone/deep/b=3 old=moved edit=4 large={large}"
+    ));
     assert!(setup.run(binary(), &["d"]).status.success());
     let inode = || fs::metadata(setup.out.join("same/a")).unwrap().ino();
     let before = inode();
 
     let large = large.replacen("7000070001", "xxxxxxxxxx", 1);
-    let second = setup.version(&format!("same/a=1 same.txt=2 new/%41ä=moved edit=55 empty large={large}"));
+    let second = setup.version(&format!(
+        "same/a=1 same.txt=2 new/%41ä=moved edit=55 empty large={large}"
+    ));
     setup.daemon.ok(&["dataset", "rm", "d@1"]);
     setup.daemon.ok(&["repo", "gc"]);
 
     // Neither a touched file nor the loss of its version is a local change.
-    File::open(setup.out.join("large")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    File::open(setup.out.join("large"))
+        .unwrap()
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
     let pulled = setup.update("d");
-    assert_eq!((counts(&pulled), &pulled["warnings"]), ([3, 2, 262_144 + 2], &json!([])));
+    assert_eq!(
+        (counts(&pulled), &pulled["warnings"]),
+        ([3, 2, 262_144 + 2], &json!([]))
+    );
     assert!(tree(&setup.out) == second);
     assert_eq!(inode(), before);
     assert_eq!(counts(&setup.update("d")), [0, 0, 0]);
 
-    let pushed = setup.daemon.json(&["dataset", "push", "again", "--hidden", setup.out.to_str().unwrap()]);
+    let pushed = setup.daemon.json(&[
+        "dataset",
+        "push",
+        "again",
+        "--hidden",
+        setup.out.to_str().unwrap(),
+    ]);
     assert_eq!(pushed["cid"], pulled["cid"]);
 }
 
@@ -147,7 +190,10 @@ fn local_changes_stop_it_and_other_files_stay() {
     fs::write(setup.out.join("gone/mine"), "x").unwrap();
     fs::remove_file(setup.out.join("same")).unwrap();
     let warnings = setup.update("d@2")["warnings"].to_string();
-    assert!(warnings.contains("gone/mine") && warnings.contains("deleted: same"), "{warnings}");
+    assert!(
+        warnings.contains("gone/mine") && warnings.contains("deleted: same"),
+        "{warnings}"
+    );
     fs::remove_file(setup.out.join("gone/mine")).unwrap();
     fs::remove_dir(setup.out.join("gone")).unwrap();
     assert_eq!(tree(&setup.out), second);
@@ -172,7 +218,11 @@ fn without_a_record_equal_files_are_used_and_never_removed() {
     assert!(setup.out.join("mine").exists());
 }
 
-const TYPES: [&str; 3] = ["a=1 b/x=1 c>../outside f=1", "a/x=2 b>../outside c=2 f=2", "a>../outside b=3 c/x=3 f=3"];
+const TYPES: [&str; 3] = [
+    "a=1 b/x=1 c>../outside f=1",
+    "a/x=2 b>../outside c=2 f=2",
+    "a>../outside b=3 c/x=3 f=3",
+];
 
 #[test]
 fn types_change_and_no_link_is_followed() {
@@ -200,7 +250,8 @@ fn types_change_and_no_link_is_followed() {
 #[test]
 fn shards_modes_times_and_names_that_are_not_utf8_are_updated() {
     let setup = Setup::new();
-    let set_mode = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    let set_mode =
+        |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     let odd = Path::new("locked").join(OsStr::from_bytes(b"\xff"));
     setup.version("locked/a=1 locked/b=2 locked/c=3");
     fs::write(setup.source.join(&odd), "").unwrap();
@@ -209,12 +260,18 @@ fn shards_modes_times_and_names_that_are_not_utf8_are_updated() {
     for (text, mode, written) in [("one", 0o600, 4), ("two", 0o751, 1)] {
         fs::write(setup.source.join(&odd), text).unwrap();
         set_mode(&setup.source.join(&odd), mode);
-        setup.push(&["--preserve-mode", "--preserve-mtime", "--max-directory-links", "2"]);
+        setup.push(&[
+            "--preserve-mode",
+            "--preserve-mtime",
+            "--max-directory-links",
+            "2",
+        ]);
 
         assert_eq!(setup.update("d")["written"], written);
         assert_eq!(tree(&setup.out), tree(&setup.source));
         for path in odd.ancestors() {
-            let [ours, theirs] = [&setup.out, &setup.source].map(|root| root.join(path).metadata().unwrap());
+            let [ours, theirs] =
+                [&setup.out, &setup.source].map(|root| root.join(path).metadata().unwrap());
             assert_eq!(
                 (ours.mode(), ours.modified().unwrap()),
                 (theirs.mode(), theirs.modified().unwrap()),
@@ -229,7 +286,11 @@ fn shards_modes_times_and_names_that_are_not_utf8_are_updated() {
 
 #[test]
 fn an_update_that_is_killed_at_any_step_continues_to_another_version() {
-    if !Command::new("strace").arg("true").output().is_ok_and(|output| output.status.success()) {
+    if !Command::new("strace")
+        .arg("true")
+        .output()
+        .is_ok_and(|output| output.status.success())
+    {
         return loudly("no update was killed: strace does not work here");
     }
     let setup = Setup::new();
@@ -239,12 +300,20 @@ fn an_update_that_is_killed_at_any_step_continues_to_another_version() {
         for number in 1.. {
             setup.update("d@1");
             let mut strace = program("strace");
-            strace.args(["-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:signal=KILL:when={number}")]);
+            strace.args([
+                "-e",
+                &format!("trace={calls}"),
+                "-e",
+                &format!("inject={calls}:signal=KILL:when={number}"),
+            ]);
             strace.arg(binary_path());
 
             let output = setup.run(strace, &["d@2", "--update"]);
             if !String::from_utf8_lossy(&output.stderr).contains("killed by SIGKILL") {
-                assert!(output.status.success() && number > 2, "{calls} {number}: {output:?}");
+                assert!(
+                    output.status.success() && number > 2,
+                    "{calls} {number}: {output:?}"
+                );
                 break;
             }
 

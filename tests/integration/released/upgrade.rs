@@ -22,7 +22,11 @@ struct Member {
 
 impl Member {
     fn released(mixed: &Mixed, name: &'static str, join: Option<(&Daemon, &str)>) -> Member {
-        Member { name, program: mixed.released.clone(), daemon: mixed.start(name, true, join) }
+        Member {
+            name,
+            program: mixed.released.clone(),
+            daemon: mixed.start(name, true, join),
+        }
     }
 
     /// Restarts it as today's build, with its name as a label that tasks can need.
@@ -32,24 +36,35 @@ impl Member {
 
         let swarm = mixed.swarm.borrow()[self.name].clone();
         let env = vec![("IPFS_KIT_TASKS_LABELS", self.name)];
-        let start = Start { namespace: "mixed", swarm: &swarm, env, ..Start::default() };
+        let start = Start {
+            namespace: "mixed",
+            swarm: &swarm,
+            env,
+            ..Start::default()
+        };
         self.daemon = Daemon::start(&self.daemon.repo, &start);
         self.program = binary_path();
         self.wait_for_all();
     }
 
     fn wait_for_all(&self) {
-        self.daemon.status_when("all are alive and one leads", |status| {
-            let workers = with_role(status, "worker").iter().filter(|worker| worker["state"] == "alive").count();
-            status["leader"].is_string() && voters(3)(status) && workers == 2
-        });
+        self.daemon
+            .status_when("all are alive and one leads", |status| {
+                let workers = with_role(status, "worker")
+                    .iter()
+                    .filter(|worker| worker["state"] == "alive")
+                    .count();
+                status["leader"].is_string() && voters(3)(status) && workers == 2
+            });
     }
 
     fn lead(&self) {
         if self.json("cluster status")["leader"] != self.daemon.peer.as_str() {
             self.ok(&format!("cluster transfer-leader {}", self.daemon.peer));
         }
-        self.daemon.status_when("it leads", |status| status["leader"] == self.daemon.peer.as_str());
+        self.daemon.status_when("it leads", |status| {
+            status["leader"] == self.daemon.peer.as_str()
+        });
     }
 
     /// Runs a command in the folder that has the repos.
@@ -64,7 +79,12 @@ impl Member {
 
     fn ok(&self, command: &str) -> Vec<u8> {
         let out = self.run(command);
-        assert!(out.status.success(), "{}: {command}: {}", self.name, String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{}: {command}: {}",
+            self.name,
+            String::from_utf8_lossy(&out.stderr)
+        );
         out.stdout
     }
 
@@ -73,7 +93,9 @@ impl Member {
     }
 
     fn shows(&self, command: &str, expected: &Value) -> Value {
-        eventually_says(&format!("{}: {command}", self.name), expected, || self.run(command))
+        eventually_says(&format!("{}: {command}", self.name), expected, || {
+            self.run(command)
+        })
     }
 }
 
@@ -114,7 +136,9 @@ impl Stored {
 
         // Inputs differ in length, so that no job keeps the result of another.
         let input = self.add(member, &format!("job-input-{}", "x".repeat(round)));
-        let job = member.json(&format!("job run word-count --over {input} --chunk 1 --detach"));
+        let job = member.json(&format!(
+            "job run word-count --over {input} --chunk 1 --detach"
+        ));
         self.finish(member, text(&job, "id"));
     }
 
@@ -129,18 +153,33 @@ impl Stored {
         cid
     }
 
-    fn pin(&mut self, member: &Member, cid: &str, owner: Option<&str>, copies: u8, days: Option<u64>) {
+    fn pin(
+        &mut self,
+        member: &Member,
+        cid: &str,
+        owner: Option<&str>,
+        copies: u8,
+        days: Option<u64>,
+    ) {
         let name = format!("kept/{:03}", self.pins.len());
-        let mut command = format!("cluster pin add {cid} --name {name} --label team=a --copies {copies}");
+        let mut command =
+            format!("cluster pin add {cid} --name {name} --label team=a --copies {copies}");
         command.extend(owner.map(|owner| format!(" --owner {owner}")));
         command.extend(days.map(|days| format!(" --expire-in {days}d")));
         member.ok(&command);
 
         let mut pin = json!({"cid": cid, "name": name, "labels": {"team": "a"}, "owner": owner, "target": copies});
-        let listed = member.shows(&format!("cluster pin ls --name {name}"), &json!({"pins": [pin]}));
+        let listed = member.shows(
+            &format!("cluster pin ls --name {name}"),
+            &json!({"pins": [pin]}),
+        );
         let created_ms = listed["pins"][0]["created_ms"].as_u64().unwrap();
         let expires_ms = listed["pins"][0]["expires_ms"].as_u64();
-        assert_eq!(expires_ms.map(|end| (end - created_ms + DAY_MS / 2) / DAY_MS), days, "{listed}");
+        assert_eq!(
+            expires_ms.map(|end| (end - created_ms + DAY_MS / 2) / DAY_MS),
+            days,
+            "{listed}"
+        );
 
         pin["created_ms"] = json!(created_ms);
         pin["expires_ms"] = json!(expires_ms);
@@ -152,13 +191,23 @@ impl Stored {
     fn push(&mut self, member: &Member, number: usize) {
         let cid = self.add(member, &format!("version-{number}"));
         let alias = if number == 1 { "first" } else { "best" };
-        let pushed = member.json(&format!("dataset push weather {cid} --alias {alias} -m daily --metric rain=0.5"));
-        assert!(says(&pushed, &json!({"version": number, "cid": cid, "aliases": [alias]})), "{pushed}");
+        let pushed = member.json(&format!(
+            "dataset push weather {cid} --alias {alias} -m daily --metric rain=0.5"
+        ));
+        assert!(
+            says(
+                &pushed,
+                &json!({"version": number, "cid": cid, "aliases": [alias]})
+            ),
+            "{pushed}"
+        );
 
         if number > 2 {
             self.versions[0]["aliases"] = json!([]);
         }
-        let mut keys = vec!["version", "id", "cid", "aliases", "message", "metrics", "author"];
+        let mut keys = vec![
+            "version", "id", "cid", "aliases", "message", "metrics", "author",
+        ];
         // 761b6a5 shows the time of a version's metadata record, which later builds write a moment after the version.
         if member.program != binary_path() {
             keys.push("created_ms");
@@ -170,10 +219,24 @@ impl Stored {
         let job = member.shows(&format!("job status {id}"), &json!({"state": "completed"}));
         let path = format!("{}/note", text(&job, "cid"));
         let counted = member.ok(&format!("cat {path}"));
-        assert_eq!(serde_json::from_slice::<Value>(&counted).unwrap()["words"], 1);
+        assert_eq!(
+            serde_json::from_slice::<Value>(&counted).unwrap()["words"],
+            1
+        );
 
         self.files.push((path, counted));
-        self.jobs.push(only(&job, &["id", "state", "author", "over", "cid", "created_ms", "ended_ms"]));
+        self.jobs.push(only(
+            &job,
+            &[
+                "id",
+                "state",
+                "author",
+                "over",
+                "cid",
+                "created_ms",
+                "ended_ms",
+            ],
+        ));
     }
 
     fn check(&self, members: &[Member]) {
@@ -194,7 +257,8 @@ impl Stored {
         for (alias, number) in [("first", 1), ("best", self.versions.len())] {
             let folder = format!("{alias}-of-{}", member.name);
             member.ok(&format!("dataset pull weather@{alias} -o {folder}"));
-            let note = fs::read_to_string(member.daemon.repo.with_file_name(folder).join("note")).unwrap();
+            let note =
+                fs::read_to_string(member.daemon.repo.with_file_name(folder).join("note")).unwrap();
             assert_eq!(note, format!("version-{number}"));
         }
     }
@@ -203,25 +267,41 @@ impl Stored {
 #[test]
 fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     let Some(mixed) = Mixed::new() else { return };
-    if !program(&mixed.released).args(["dataset", "--help"]).output().unwrap().status.success() {
+    if !program(&mixed.released)
+        .args(["dataset", "--help"])
+        .output()
+        .unwrap()
+        .status
+        .success()
+    {
         return loudly("SKIPPED: this release has no named pins, datasets or detached jobs");
     }
 
     let mut members = vec![Member::released(&mixed, "m1", None)];
     members[0].ok("cluster init");
-    for (name, role) in [("m2", "master"), ("m3", "master"), ("w1", "worker"), ("w2", "worker")] {
+    for (name, role) in [
+        ("m2", "master"),
+        ("m3", "master"),
+        ("w1", "worker"),
+        ("w2", "worker"),
+    ] {
         let member = Member::released(&mixed, name, Some((&members[0].daemon, role)));
         members.push(member);
     }
     let [m1, m2, m3, w1, w2] = [0, 1, 2, 3, 4];
     members[m1].wait_for_all();
     let has_features = |status: &Value| status["feature_level"].as_u64() >= Some(FIRST_LEVEL);
-    let old_level = members[m1].daemon.status_when("it has the release's level", has_features)["feature_level"].take();
+    let old_level = members[m1]
+        .daemon
+        .status_when("it has the release's level", has_features)["feature_level"]
+        .take();
 
     // This job waits through the whole upgrade, for the label of the last member.
     let mut stored = Stored::default();
     let input = stored.add(&members[w1], "waiting");
-    let waiting = members[w1].json(&format!("job run word-count --over {input} --chunk 1 --needs w2 --detach"));
+    let waiting = members[w1].json(&format!(
+        "job run word-count --over {input} --chunk 1 --needs w2 --detach"
+    ));
     let mut step = |members: &[Member], writers: &[usize]| {
         for writer in writers {
             if !stored.versions.is_empty() {
@@ -241,16 +321,24 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     members[m2].upgrade(&mixed);
     members[m2].lead();
     step(&members, &[m3]);
-    assert_eq!(members[m2].json("cluster status")["feature_level"], old_level);
+    assert_eq!(
+        members[m2].json("cluster status")["feature_level"],
+        old_level
+    );
 
     // Old workers still read and write after the masters have migrated their state.
     members[m3].upgrade(&mixed);
-    members[m3].daemon.status_when("the feature level rises", raised);
+    members[m3]
+        .daemon
+        .status_when("the feature level rises", raised);
     step(&members, &[w1]);
 
     members[w1].upgrade(&mixed);
     step(&members, &[w1, w2]);
-    members[w2].shows(&format!("job status {}", text(&waiting, "id")), &json!({"ended_ms": null}));
+    members[w2].shows(
+        &format!("job status {}", text(&waiting, "id")),
+        &json!({"ended_ms": null}),
+    );
 
     members[w2].upgrade(&mixed);
     step(&members, &[w2]);

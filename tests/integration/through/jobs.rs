@@ -27,15 +27,29 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
 
     // One at a time, so that no task goes elsewhere because its holders are busy.
     let before = fetched();
-    run(&rig.master, &format!("job run hash --over {root} --parallel 1"));
-    assert!(fetched() - before < 32 * MIB, "workers at random would fetch 64 MiB");
+    run(
+        &rig.master,
+        &format!("job run hash --over {root} --parallel 1"),
+    );
+    assert!(
+        fetched() - before < 32 * MIB,
+        "workers at random would fetch 64 MiB"
+    );
 
-    let job = run(&rig.master, &format!("job run head --each --over {root} -o {}", rig.path("out")));
+    let job = run(
+        &rig.master,
+        &format!("job run head --each --over {root} -o {}", rig.path("out")),
+    );
     let result = text(&job["cid"]);
-    assert!(job["notes"].to_string().contains("the cluster pins it"), "{job}");
+    assert!(
+        job["notes"].to_string().contains("the cluster pins it"),
+        "{job}"
+    );
     rig.assert_same("expected", "out");
 
-    until("its lease ends", || run(&rig.master, "cluster pin ls --owner job:*")["pins"] == serde_json::json!([]));
+    until("its lease ends", || {
+        run(&rig.master, "cluster pin ls --owner job:*")["pins"] == serde_json::json!([])
+    });
     until("its pin keeps it", || rig.is_spread(&result));
 }
 
@@ -44,13 +58,22 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
 fn a_small_leader_pushes_results_that_it_never_fetches() {
     let (mut rig, root) = filled("--private");
 
-    let id = text(&run(&rig.master, &format!("job run head --each --over {root} --detach --push dataset:heads"))["id"]);
-    assert_eq!(run(&rig.master, &format!("job wait {id}"))["state"], "completed");
+    let id = text(
+        &run(
+            &rig.master,
+            &format!("job run head --each --over {root} --detach --push dataset:heads"),
+        )["id"],
+    );
+    assert_eq!(
+        run(&rig.master, &format!("job wait {id}"))["state"],
+        "completed"
+    );
     assert!(received(&rig.master) < 2 * MIB, "{}", received(&rig.master));
 
     // "Completed" says that the result has its copies.
     rig.workers.pop();
-    rig.master.ok(&["dataset", "pull", "heads", "-o", &rig.path("out")]);
+    rig.master
+        .ok(&["dataset", "pull", "heads", "-o", &rig.path("out")]);
     rig.assert_same("expected", "out");
 }
 
@@ -63,13 +86,23 @@ fn tasks_run_again_if_their_worker_is_lost_before_the_results_are_copied() {
     rig.write("expected/wait", 100, 100);
     let root = rig.spread();
 
-    let id = text(&run(&rig.master, &format!("job run head --each --over {root} --detach"))["id"]);
-    until("all tasks but one have ended", || run(&rig.master, &format!("job status {id}"))["stages"][0]["ended"] == 96);
+    let id = text(
+        &run(
+            &rig.master,
+            &format!("job run head --each --over {root} --detach"),
+        )["id"],
+    );
+    until("all tasks but one have ended", || {
+        run(&rig.master, &format!("job status {id}"))["stages"][0]["ended"] == 96
+    });
     rig.workers.sort_by_cached_key(blocks);
     rig.workers.pop();
     fs::write(rig.path("open"), "").unwrap();
 
-    let job = run(&rig.master, &format!("job wait {id} -o {}", rig.path("out")));
+    let job = run(
+        &rig.master,
+        &format!("job wait {id} -o {}", rig.path("out")),
+    );
     assert!(job["notes"].to_string().contains("ran again"), "{job}");
     rig.assert_same("expected", "out");
     assert!(fs::read_to_string(rig.path("log")).unwrap().lines().count() < 2 * 96);
@@ -83,12 +116,19 @@ fn results_that_stay_on_workers_count_towards_the_quota() {
     let root = rig.spread();
     let leecher = rig.join("leecher", "leecher", 8);
 
-    rig.master.ok(&["cluster", "config", "set", "jobs.quota", "8MiB"]);
-    let id = text(&run(&leecher, &format!("job run head --each --over {root} --detach"))["id"]);
+    rig.master
+        .ok(&["cluster", "config", "set", "jobs.quota", "8MiB"]);
+    let id = text(
+        &run(
+            &leecher,
+            &format!("job run head --each --over {root} --detach"),
+        )["id"],
+    );
     assert!(leecher.fails(&["job", "wait", &id]).contains("quota"));
 
     // The retry begins with a checkpoint that the leader does not store either.
-    rig.master.ok(&["cluster", "config", "set", "jobs.quota", "20MiB"]);
+    rig.master
+        .ok(&["cluster", "config", "set", "jobs.quota", "20MiB"]);
     run(&leecher, &format!("job retry {id}"));
     run(&leecher, &format!("job wait {id} -o {}", rig.path("out")));
     rig.assert_same("expected", "out");

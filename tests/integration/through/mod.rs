@@ -34,19 +34,37 @@ impl Rig {
         let master = start(&folder, "master", 16, None);
         run(&master, &format!("cluster init {init_flags}"));
 
-        let mut rig = Rig { master, workers: Vec::new(), folder };
-        rig.workers = (0..workers).map(|number| rig.join(&format!("w{number}"), "worker", 48)).collect();
-        rig.master.status_when("the cluster can keep parts", |status| status["feature_level"].as_u64() >= Some(6));
+        let mut rig = Rig {
+            master,
+            workers: Vec::new(),
+            folder,
+        };
+        rig.workers = (0..workers)
+            .map(|number| rig.join(&format!("w{number}"), "worker", 48))
+            .collect();
+        rig.master
+            .status_when("the cluster can keep parts", |status| {
+                status["feature_level"].as_u64() >= Some(6)
+            });
         until("all members have told their capacity", || {
-            let members = run(&rig.master, "cluster usage")["members"].as_array().unwrap().clone();
+            let members = run(&rig.master, "cluster usage")["members"]
+                .as_array()
+                .unwrap()
+                .clone();
             members.len() > workers && members.iter().all(|member| member["disk_total"].is_u64())
         });
         rig
     }
 
     fn join(&self, name: &str, role: &str, mebibytes: u64) -> Daemon {
-        let token = text(&run(&self.master, &format!("cluster token create --role {role}"))["token"]);
-        start(&self.folder, name, mebibytes, Some((&self.master.address(), &token, role)))
+        let token =
+            text(&run(&self.master, &format!("cluster token create --role {role}"))["token"]);
+        start(
+            &self.folder,
+            name,
+            mebibytes,
+            Some((&self.master.address(), &token, role)),
+        )
     }
 
     fn path(&self, name: &str) -> String {
@@ -55,7 +73,11 @@ impl Rig {
 
     /// Writes a file in which no chunk equals another, also between seeds.
     fn write(&self, name: &str, seed: u16, bytes: u64) -> Vec<u8> {
-        let piece = |number: u16| [seed.to_be_bytes(), number.to_be_bytes()].concat().repeat(1_024);
+        let piece = |number: u16| {
+            [seed.to_be_bytes(), number.to_be_bytes()]
+                .concat()
+                .repeat(1_024)
+        };
         let mut data = Vec::from_iter((0..bytes.div_ceil(4_096) as u16).map(piece)).concat();
         data.truncate(bytes as usize);
 
@@ -93,11 +115,22 @@ impl Rig {
     }
 
     fn assert_same(&self, one: &str, other: &str) {
-        assert!(Command::new("diff").args(["-rq", &self.path(one), &self.path(other)]).status().unwrap().success());
+        assert!(
+            Command::new("diff")
+                .args(["-rq", &self.path(one), &self.path(other)])
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 }
 
-fn start(folder: &tempfile::TempDir, name: &str, mebibytes: u64, join: Option<(&str, &str, &str)>) -> Daemon {
+fn start(
+    folder: &tempfile::TempDir,
+    name: &str,
+    mebibytes: u64,
+    join: Option<(&str, &str, &str)>,
+) -> Daemon {
     let path = folder.path().to_str().unwrap();
     let file = format!("{path}/{name}.yaml");
     let settings = format!(
@@ -106,7 +139,14 @@ fn start(folder: &tempfile::TempDir, name: &str, mebibytes: u64, join: Option<(&
          tasks: {{parallel: 4, handlers: ['head=/bin/sh {path}/program.sh']}}\n"
     );
     fs::write(&file, settings).unwrap();
-    Daemon::start(&folder.path().join(name), &Start { join, extra: vec!["--config", &file], ..Start::default() })
+    Daemon::start(
+        &folder.path().join(name),
+        &Start {
+            join,
+            extra: vec!["--config", &file],
+            ..Start::default()
+        },
+    )
 }
 
 fn run(daemon: &Daemon, line: &str) -> Value {
@@ -114,7 +154,10 @@ fn run(daemon: &Daemon, line: &str) -> Value {
 }
 
 fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no text")).into()
+    value
+        .as_str()
+        .unwrap_or_else(|| panic!("{value} is no text"))
+        .into()
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -124,7 +167,9 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 /// A number in the answer to a call of Kubo's RPC.
 fn stat(daemon: &Daemon, call: &str, key: &str) -> u64 {
     let (_, _, body) = crate::common::http(daemon, &format!("POST /api/v0/{call}"), &[], "");
-    serde_json::from_str::<Value>(&body).unwrap()[key].as_u64().unwrap()
+    serde_json::from_str::<Value>(&body).unwrap()[key]
+        .as_u64()
+        .unwrap()
 }
 
 fn received(daemon: &Daemon) -> u64 {
@@ -138,12 +183,20 @@ fn blocks(daemon: &Daemon) -> u64 {
 /// The status and the body of a response of the daemon's gateway.
 fn gateway(daemon: &Daemon, path: &str) -> (u16, Vec<u8>) {
     let url = fs::read_to_string(daemon.repo.join("gateway")).unwrap() + "/ipfs/" + path;
-    let out =
-        Command::new("curl").args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", &url]).output().unwrap();
+    let out = Command::new("curl")
+        .args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}", &url])
+        .output()
+        .unwrap();
     assert!(out.status.success(), "{url}: {}", out.status);
-    (String::from_utf8(out.stderr).unwrap().parse().unwrap(), out.stdout)
+    (
+        String::from_utf8(out.stderr).unwrap().parse().unwrap(),
+        out.stdout,
+    )
 }
 
 fn cid_of(daemon: &Daemon, root: &str, path: &str) -> String {
-    String::from_utf8(daemon.ok(&["resolve", &format!("/ipfs/{root}/{path}")])).unwrap().trim().replace("/ipfs/", "")
+    String::from_utf8(daemon.ok(&["resolve", &format!("/ipfs/{root}/{path}")]))
+        .unwrap()
+        .trim()
+        .replace("/ipfs/", "")
 }

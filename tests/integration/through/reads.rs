@@ -23,23 +23,45 @@ fn reads_store_nothing_and_keep_no_copy_after_the_removal() {
         let before = received(reader);
         reader.ok(&["get", &root, "-o", &rig.path(name)]);
         rig.assert_same("in", name);
-        assert!(received(reader) - before < 60 * MIB, "blocks that were fetched ahead are not fetched again");
+        assert!(
+            received(reader) - before < 60 * MIB,
+            "blocks that were fetched ahead are not fetched again"
+        );
 
-        assert!(reader.ok(&["cat", &path, "-o", "9000000", "-l", "700000"]) == large[9_000_000..9_700_000]);
+        assert!(
+            reader.ok(&["cat", &path, "-o", "9000000", "-l", "700000"])
+                == large[9_000_000..9_700_000]
+        );
         assert!(http_bytes(reader, &format!("POST /api/v0/cat?arg={path}"), &[], "").2 == large);
         assert!(gateway(reader, &path).1 == large);
-        assert_eq!(gateway(reader, &format!("{root}?format=tar")).1.len() as u64 / MIB, 40);
+        assert_eq!(
+            gateway(reader, &format!("{root}?format=tar")).1.len() as u64 / MIB,
+            40
+        );
         assert_eq!(reader.ok(&["dag", "export", &root]).len() as u64 / MIB, 40);
 
         // As a mount reads.
-        assert!(reader.ok(&["cat", &cid_of(reader, &root, "7")]) == fs::read(rig.path("in/7")).unwrap());
-        for command in ["ls", "refs -r", "dag stat", "dag get", "block stat", "files stat"] {
-            reader.ok(&Vec::from_iter(format!("{command} /ipfs/{root}").split(' ')));
+        assert!(
+            reader.ok(&["cat", &cid_of(reader, &root, "7")]) == fs::read(rig.path("in/7")).unwrap()
+        );
+        for command in [
+            "ls",
+            "refs -r",
+            "dag stat",
+            "dag get",
+            "block stat",
+            "files stat",
+        ] {
+            reader.ok(&Vec::from_iter(
+                format!("{command} /ipfs/{root}").split(' '),
+            ));
         }
     }
 
     run(&rig.master, &format!("cluster pin rm {root}"));
-    until("every member is empty", || rig.members().all(|member| blocks(member) == 0));
+    until("every member is empty", || {
+        rig.members().all(|member| blocks(member) == 0)
+    });
 }
 
 #[test]
@@ -56,7 +78,12 @@ fn a_new_leecher_of_a_private_cluster_finds_the_holders() {
 
     // A pin stores what has passed through.
     let file = cid_of(&leecher, &root, "deep/large");
-    let leaf = String::from_utf8(leecher.ok(&["refs", &file])).unwrap().lines().last().unwrap().to_owned();
+    let leaf = String::from_utf8(leecher.ok(&["refs", &file]))
+        .unwrap()
+        .lines()
+        .last()
+        .unwrap()
+        .to_owned();
     leecher.ok(&["pin", "add", &leaf]);
     assert_eq!(leecher.ok(&["--offline", "cat", &leaf]).len(), 256 << 10);
 }
@@ -72,10 +99,15 @@ fn the_gateway_serves_a_part_only_if_a_user_has_pinned_above_it() {
     // The leader measures this input for the leecher's quota, and has no space for it.
     let id = text(&run(&source, &format!("job run hash --over {root} --detach"))["id"]);
     drop(source);
-    assert_eq!(run(&rig.master, &format!("job wait {id}"))["state"], "completed");
+    assert_eq!(
+        run(&rig.master, &format!("job wait {id}"))["state"],
+        "completed"
+    );
     until("the file is a part", || rig.is_spread(&part));
     assert_eq!(gateway(&rig.master, &part).0, 404);
 
     run(&rig.master, &format!("cluster pin add {root}"));
-    until("the part is served", || gateway(&rig.master, &part).0 == 200);
+    until("the part is served", || {
+        gateway(&rig.master, &part).0 == 200
+    });
 }

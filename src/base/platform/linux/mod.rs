@@ -46,7 +46,12 @@ pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
 
 /// Reads from the page cache only. Fails with `AGAIN` where it would wait for the disk.
 pub(crate) fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> rustix::io::Result<usize> {
-    preadv2(file, &mut [IoSliceMut::new(buffer)], at, ReadWriteFlags::NOWAIT)
+    preadv2(
+        file,
+        &mut [IoSliceMut::new(buffer)],
+        at,
+        ReadWriteFlags::NOWAIT,
+    )
 }
 
 /// A short path to a folder, valid while it stays open.
@@ -67,9 +72,13 @@ pub(crate) async fn default_router() -> Option<Ipv4Addr> {
 fn router(routes: &str) -> Option<Ipv4Addr> {
     let gateway = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let [_, "00000000", gateway, ..] = fields[..] else { return None };
+        let [_, "00000000", gateway, ..] = fields[..] else {
+            return None;
+        };
         // In the byte order of the machine.
-        let ip = u32::from_str_radix(gateway, 16).ok().map(|raw| Ipv4Addr::from(raw.to_ne_bytes()))?;
+        let ip = u32::from_str_radix(gateway, 16)
+            .ok()
+            .map(|raw| Ipv4Addr::from(raw.to_ne_bytes()))?;
         (!ip.is_unspecified()).then_some(ip)
     };
     routes.lines().skip(1).find_map(gateway)
@@ -79,15 +88,26 @@ fn router(routes: &str) -> Option<Ipv4Addr> {
 pub(crate) fn memory() -> Memory {
     let memory = read("/proc/meminfo");
     let bytes = |name: &str| {
-        let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok()).unwrap_or_default() * 1024
+        let line = memory
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok())
+            .unwrap_or_default()
+            * 1024
     };
-    Memory { total: bytes("MemTotal"), available: bytes("MemAvailable") }
+    Memory {
+        total: bytes("MemTotal"),
+        available: bytes("MemAvailable"),
+    }
 }
 
 /// The load average of the last minute, or 0 if it cannot be read.
 pub(crate) fn load() -> f64 {
-    read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default()
+    read("/proc/loadavg")
+        .split(' ')
+        .next()
+        .and_then(|load| load.parse().ok())
+        .unwrap_or_default()
 }
 
 /// The kernel's lists of this process's control groups and of its mounts, on a system with control groups.
@@ -105,7 +125,9 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 pub(crate) fn ignores_hangup() -> bool {
     let status = read("/proc/self/status");
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    let ignored = ignored
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or(0);
     ignored & 1 << (Signal::HUP.as_raw() - 1) != 0
 }
 
@@ -113,12 +135,19 @@ pub(crate) fn ignores_hangup() -> bool {
 #[cfg(not(fuzzing))]
 pub(crate) fn is_told_to_end(thread: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
-    let masks = status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
-    let pending = masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, mask| all | mask);
+    let masks = status.lines().filter_map(|line| {
+        line.strip_prefix("SigPnd:")
+            .or(line.strip_prefix("ShdPnd:"))
+    });
+    let pending = masks
+        .filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .fold(0, |all, mask| all | mask);
 
     // The kernel adds SIGKILL to a fatal signal.
     let ending = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::KILL];
-    ending.iter().any(|signal| pending & (1u64 << (signal.as_raw() - 1)) != 0)
+    ending
+        .iter()
+        .any(|signal| pending & (1u64 << (signal.as_raw() - 1)) != 0)
 }
 
 /// Asks for SIGTERM when the present parent of this process dies.
@@ -153,9 +182,14 @@ mod tests {
     fn the_router_is_that_of_the_default_route() {
         let routes = |gateway: [u8; 4]| {
             let gateway = u32::from_ne_bytes(gateway);
-            format!("Iface\tDestination\tGateway\neth0\t0000A8C0\t00000000\t1\neth0\t00000000\t{gateway:08X}\t3\n")
+            format!(
+                "Iface\tDestination\tGateway\neth0\t0000A8C0\t00000000\t1\neth0\t00000000\t{gateway:08X}\t3\n"
+            )
         };
-        assert_eq!(router(&routes([192, 168, 0, 1])), Some([192, 168, 0, 1].into()));
+        assert_eq!(
+            router(&routes([192, 168, 0, 1])),
+            Some([192, 168, 0, 1].into())
+        );
         assert_eq!((router(&routes([0; 4])), router("")), (None, None));
     }
 }

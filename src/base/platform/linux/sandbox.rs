@@ -8,8 +8,8 @@ use std::{
 };
 
 use landlock::{
-    ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr,
-    RulesetError, Scope, path_beneath_rules,
+    ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated,
+    RulesetCreatedAttr, RulesetError, Scope, path_beneath_rules,
 };
 use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 
@@ -25,12 +25,18 @@ fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
     let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
 
     let files = strict.handle_access(AccessFs::from_all(abi))?;
-    if landlock < CONFINES_SIGNALS { files.create() } else { files.scope(Scope::from_all(abi))?.create() }
+    if landlock < CONFINES_SIGNALS {
+        files.create()
+    } else {
+        files.scope(Scope::from_all(abi))?.create()
+    }
 }
 
 /// The version of Landlock for a sandbox that also shows the paths `read`. Fails if the kernel cannot enforce it.
 pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
-    let tested = std::env::var(TESTED_VERSION).ok().and_then(|version| version.parse().ok());
+    let tested = std::env::var(TESTED_VERSION)
+        .ok()
+        .and_then(|version| version.parse().ok());
     let newest = CONFINES_SIGNALS.min(tested.unwrap_or(u8::MAX));
 
     // Some kernels with backports refuse the version that they report.
@@ -42,21 +48,33 @@ pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
     if landlock < CONFINES_DEVICES
         && let Some(device) = read.iter().find(|path| has_devices(path))
     {
-        return Err(format!("before Linux 6.10 the sandbox cannot keep {} read-only; allow writing", device.display()));
+        return Err(format!(
+            "before Linux 6.10 the sandbox cannot keep {} read-only; allow writing",
+            device.display()
+        ));
     }
     Ok(landlock)
 }
 
 /// Whether `path` is a device, or a folder of devices.
 pub(super) fn has_devices(path: &Path) -> bool {
-    let Ok(path) = path.canonicalize() else { return false };
-    let Ok(kind) = path.metadata().map(|found| found.file_type()) else { return false };
-    kind.is_char_device() || kind.is_block_device() || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
+    let Ok(path) = path.canonicalize() else {
+        return false;
+    };
+    let Ok(kind) = path.metadata().map(|found| found.file_type()) else {
+        return false;
+    };
+    kind.is_char_device()
+        || kind.is_block_device()
+        || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
 }
 
 /// Confines the sockets that this thread binds to a folder, for good.
 pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
-    ruleset(1)?.add_rules(path_beneath_rules([folder], AccessFs::MakeSock))?.restrict_self().map(drop)
+    ruleset(1)?
+        .add_rules(path_beneath_rules([folder], AccessFs::MakeSock))?
+        .restrict_self()
+        .map(drop)
 }
 
 /// Confines this process and those that it starts to these paths, for good. It must have one thread, and must have been
@@ -77,6 +95,14 @@ pub(crate) fn enter_sandbox(
         .restrict_self()?;
 
     let none = CapabilitySet::empty();
-    set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
-    super::syscalls::restrict(landlock).map_err(|error| format!("the sandbox needs seccomp: {error}").into())
+    set_capabilities(
+        None,
+        CapabilitySets {
+            effective: none,
+            permitted: none,
+            inheritable: none,
+        },
+    )?;
+    super::syscalls::restrict(landlock)
+        .map_err(|error| format!("the sandbox needs seccomp: {error}").into())
 }

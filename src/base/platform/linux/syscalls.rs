@@ -82,8 +82,14 @@ const IGNORED: &[i64] = &[
     libc::SYS_fremovexattr,
 ];
 #[cfg(target_arch = "x86_64")]
-const IGNORED_LEGACY: &[i64] =
-    &[libc::SYS_chmod, libc::SYS_chown, libc::SYS_lchown, libc::SYS_utime, libc::SYS_utimes, libc::SYS_futimesat];
+const IGNORED_LEGACY: &[i64] = &[
+    libc::SYS_chmod,
+    libc::SYS_chown,
+    libc::SYS_lchown,
+    libc::SYS_utime,
+    libc::SYS_utimes,
+    libc::SYS_futimesat,
+];
 #[cfg(not(target_arch = "x86_64"))]
 const IGNORED_LEGACY: &[i64] = &[];
 
@@ -94,54 +100,113 @@ pub(super) const TOUCHES_PATH: [(u8, i32); 2] = [(0, libc::AT_FDCWD), (2, 0)];
 const FILE_IOCTLS: [u8; 5] = [b'f', b'v', b'X', 0x94, 0xf5];
 
 fn condition(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompCondition, BackendError> {
-    SeccompCondition::new(argument, SeccompCmpArgLen::Dword, is, u64::from(value as u32))
+    SeccompCondition::new(
+        argument,
+        SeccompCmpArgLen::Dword,
+        is,
+        u64::from(value as u32),
+    )
 }
 
-pub(super) fn when(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompRule, BackendError> {
+pub(super) fn when(
+    argument: u8,
+    is: SeccompCmpOp,
+    value: i32,
+) -> Result<SeccompRule, BackendError> {
     SeccompRule::new(vec![condition(argument, is, value)?])
 }
 
 /// Matches if each of these arguments has its value.
 pub(super) fn when_all(values: &[(u8, i32)]) -> Result<SeccompRule, BackendError> {
-    SeccompRule::new(values.iter().map(|&(argument, value)| condition(argument, Eq, value)).collect::<Result<_, _>>()?)
+    SeccompRule::new(
+        values
+            .iter()
+            .map(|&(argument, value)| condition(argument, Eq, value))
+            .collect::<Result<_, _>>()?,
+    )
 }
 
 fn denied(landlock: u8) -> Result<Rules, BackendError> {
     let mut rules: Rules = DENIED.iter().map(|call| (*call, Vec::new())).collect();
-    rules.insert(libc::SYS_setpriority, vec![when(0, Ne, 0)?, when(1, Ne, 0)?]);
-    rules.insert(libc::SYS_clone, vec![when(0, MaskedEq(libc::CLONE_NEWUSER as u64), libc::CLONE_NEWUSER)?]);
+    rules.insert(
+        libc::SYS_setpriority,
+        vec![when(0, Ne, 0)?, when(1, Ne, 0)?],
+    );
+    rules.insert(
+        libc::SYS_clone,
+        vec![when(
+            0,
+            MaskedEq(libc::CLONE_NEWUSER as u64),
+            libc::CLONE_NEWUSER,
+        )?],
+    );
     // With a listener of its own, a program could answer in place of a broker that has died.
     let listener = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
-    rules.insert(libc::SYS_seccomp, vec![when(1, MaskedEq(listener), listener as i32)?]);
+    rules.insert(
+        libc::SYS_seccomp,
+        vec![when(1, MaskedEq(listener), listener as i32)?],
+    );
     // A datagram socket can send to any path. `SOCK_RAW` has the same bit.
     let datagrams = when(1, MaskedEq(libc::SOCK_DGRAM as u64), libc::SOCK_DGRAM)?;
-    rules.insert(libc::SYS_socketpair, vec![when(0, Ne, libc::AF_UNIX)?, datagrams.clone()]);
+    rules.insert(
+        libc::SYS_socketpair,
+        vec![when(0, Ne, libc::AF_UNIX)?, datagrams.clone()],
+    );
     // The broker binds and connects only streams.
-    let packets = when(1, MaskedEq(libc::SOCK_SEQPACKET as u64), libc::SOCK_SEQPACKET)?;
-    rules.insert(libc::SYS_socket, vec![when(0, Ne, libc::AF_UNIX)?, datagrams, packets]);
-    let ioctls = FILE_IOCTLS.into_iter().map(|group| when(1, MaskedEq(0xff00), i32::from(group) << 8));
+    let packets = when(
+        1,
+        MaskedEq(libc::SOCK_SEQPACKET as u64),
+        libc::SOCK_SEQPACKET,
+    )?;
+    rules.insert(
+        libc::SYS_socket,
+        vec![when(0, Ne, libc::AF_UNIX)?, datagrams, packets],
+    );
+    let ioctls = FILE_IOCTLS
+        .into_iter()
+        .map(|group| when(1, MaskedEq(0xff00), i32::from(group) << 8));
     rules.insert(libc::SYS_ioctl, ioctls.collect::<Result<_, _>>()?);
 
     if landlock < CONFINES_SIGNALS {
-        rules.insert(libc::SYS_fcntl, vec![when(1, Eq, libc::F_SETOWN)?, when(1, Eq, F_SETOWN_EX)?]);
-        rules.entry(libc::SYS_ioctl).or_default().extend([when(1, Eq, FIOSETOWN)?, when(1, Eq, SIOCSPGRP)?]);
+        rules.insert(
+            libc::SYS_fcntl,
+            vec![when(1, Eq, libc::F_SETOWN)?, when(1, Eq, F_SETOWN_EX)?],
+        );
+        rules
+            .entry(libc::SYS_ioctl)
+            .or_default()
+            .extend([when(1, Eq, FIOSETOWN)?, when(1, Eq, SIOCSPGRP)?]);
     }
 
     if landlock < CONFINES_TRUNCATION {
         rules.insert(libc::SYS_truncate, Vec::new());
         for &(call, flags) in OPENS {
             // `O_TRUNC` also works in the two access modes that need no right to write.
-            let truncates =
-                |mode: i32| when(flags, MaskedEq((libc::O_TRUNC | libc::O_ACCMODE) as u64), libc::O_TRUNC | mode);
-            rules.insert(call, vec![truncates(libc::O_RDONLY)?, truncates(libc::O_ACCMODE)?]);
+            let truncates = |mode: i32| {
+                when(
+                    flags,
+                    MaskedEq((libc::O_TRUNC | libc::O_ACCMODE) as u64),
+                    libc::O_TRUNC | mode,
+                )
+            };
+            rules.insert(
+                call,
+                vec![truncates(libc::O_RDONLY)?, truncates(libc::O_ACCMODE)?],
+            );
         }
     }
     Ok(rules)
 }
 
 fn ignored() -> Result<Rules, BackendError> {
-    let mut rules: Rules = IGNORED.iter().chain(IGNORED_LEGACY).map(|call| (*call, Vec::new())).collect();
-    let differs = TOUCHES_PATH.into_iter().map(|(argument, value)| when(argument, Ne, value));
+    let mut rules: Rules = IGNORED
+        .iter()
+        .chain(IGNORED_LEGACY)
+        .map(|call| (*call, Vec::new()))
+        .collect();
+    let differs = TOUCHES_PATH
+        .into_iter()
+        .map(|(argument, value)| when(argument, Ne, value));
     rules.insert(libc::SYS_utimensat, differs.collect::<Result<_, _>>()?);
     // It would hide the process's open files from the supervisor, which measures them.
     rules.insert(libc::SYS_prctl, vec![when(0, Eq, libc::PR_SET_DUMPABLE)?]);
@@ -161,13 +226,30 @@ fn unknown(landlock: u8) -> BpfProgram {
         (landlock < CONFINES_SIGNALS).then_some(libc::SYS_pidfd_send_signal),
         (landlock < CONFINES_TRUNCATION).then_some(libc::SYS_openat2),
     ];
-    let tests = opaque.into_iter().flatten().map(|call| (libc::BPF_JEQ, call)).chain([(libc::BPF_JGT, LAST_KNOWN)]);
+    let tests = opaque
+        .into_iter()
+        .flatten()
+        .map(|call| (libc::BPF_JEQ, call))
+        .chain([(libc::BPF_JGT, LAST_KNOWN)]);
 
-    let instruction = |code: u32, k, jf| sock_filter { code: code as u16, jt: 0, jf, k };
-    let mut program = vec![instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    let instruction = |code: u32, k, jf| sock_filter {
+        code: code as u16,
+        jt: 0,
+        jf,
+        k,
+    };
+    let mut program = vec![instruction(
+        libc::BPF_LD | libc::BPF_W | libc::BPF_ABS,
+        0,
+        0,
+    )];
     for (comparison, call) in tests {
         program.push(instruction(libc::BPF_JMP | comparison, call as u32, 1));
-        program.push(instruction(libc::BPF_RET, SeccompAction::Errno(libc::ENOSYS as u32).into(), 0));
+        program.push(instruction(
+            libc::BPF_RET,
+            SeccompAction::Errno(libc::ENOSYS as u32).into(),
+            0,
+        ));
     }
     program
 }

@@ -22,8 +22,7 @@ use crate::{
 };
 
 const CONCURRENT_REQUESTS: usize = 4;
-const FORMATS: &str =
-    "this reads one CID a line, or the output of 'cluster pin ls --format json' or 'ipfs-cluster-service state export'";
+const FORMATS: &str = "this reads one CID a line, or the output of 'cluster pin ls --format json' or 'ipfs-cluster-service state export'";
 
 #[derive(Default, Serialize, JsonSchema)]
 pub struct ImportOutput {
@@ -45,31 +44,59 @@ impl ImportOutput {
     fn text(&self) -> String {
         let remarks = [
             (self.direct, "direct, now recursive"),
-            (self.fewer_copies, "for every peer or more than 16, now with pins.target_copies or 16 copies"),
-            (self.owned, "had an owner or followed a name, now your own pins of their CIDs"),
+            (
+                self.fewer_copies,
+                "for every peer or more than 16, now with pins.target_copies or 16 copies",
+            ),
+            (
+                self.owned,
+                "had an owner or followed a name, now your own pins of their CIDs",
+            ),
             (self.expired, "expired, left out"),
             (self.shards, "shards, covered by the pins of their roots"),
         ];
-        let remarks = remarks.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("\n  {count} {what}"));
-        format!("pins imported: {}{}", self.imported, remarks.collect::<String>())
+        let remarks = remarks
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("\n  {count} {what}"));
+        format!(
+            "pins imported: {}{}",
+            self.imported,
+            remarks.collect::<String>()
+        )
     }
 }
 
 pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&file));
-    let unreadable = |error| Failure::new(printable(&format!("nothing was imported from {}: {error}", file.display())));
+    let unreadable = |error| {
+        Failure::new(printable(&format!(
+            "nothing was imported from {}: {error}",
+            file.display()
+        )))
+    };
     let (output, requests) = prepare(&file).map_err(unreadable)?;
     let post = |line: std::io::Result<String>| async move {
-        let body = line.and_then(|line| Ok(RawValue::from_string(line)?)).map_err(|error| error.to_string())?;
+        let body = line
+            .and_then(|line| Ok(RawValue::from_string(line)?))
+            .map_err(|error| error.to_string())?;
         client
             .post_json::<IgnoredAny>("/api/v1/cluster/pins/import", &body)
             .await
             .map(drop)
             .map_err(|error| error.to_string())
     };
-    let posts = stream::iter(BufReader::new(requests).lines()).map(post).buffered(CONCURRENT_REQUESTS);
-    let stopped = |error| Failure::new(format!("{error}; the import is incomplete, and can be run again"));
-    with_waiting_line(context, "the cluster's log", posts.try_collect::<()>()).await.map_err(stopped)?;
+    let posts = stream::iter(BufReader::new(requests).lines())
+        .map(post)
+        .buffered(CONCURRENT_REQUESTS);
+    let stopped = |error| {
+        Failure::new(format!(
+            "{error}; the import is incomplete, and can be run again"
+        ))
+    };
+    with_waiting_line(context, "the cluster's log", posts.try_collect::<()>())
+        .await
+        .map_err(stopped)?;
     context.show(&output, || output.text())
 }
 
@@ -80,20 +107,29 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
     } else {
         Box::new(BufReader::new(File::open(file)?))
     };
-    let (mut output, mut pools, mut batch) = (ImportOutput::default(), BTreeSet::new(), String::new());
+    let (mut output, mut pools, mut batch) =
+        (ImportOutput::default(), BTreeSet::new(), String::new());
     let mut requests = BufWriter::new(tempfile::tempfile()?);
-    let mut write = |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
+    let mut write =
+        |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
     for (number, pin) in (1u64..).zip(pin_set::read(input)?) {
         let pin = pin.map_err(|error| format!("{error}; {FORMATS}"))?;
-        let (is_shard, is_direct, has_too_many) = (pin.is_shard(), pin.is_direct(), pin.has_too_many_copies());
+        let (is_shard, is_direct, has_too_many) =
+            (pin.is_shard(), pin.is_direct(), pin.has_too_many_copies());
         let is_owned = pin.is_owned();
-        let pin = pin.converted().map_err(|why| format!("pin {number}: {why}"))?;
+        let pin = pin
+            .converted()
+            .map_err(|why| format!("pin {number}: {why}"))?;
         if is_shard {
             output.shards += 1;
         } else if pin.expires_ms.is_some_and(|at| at <= time::unix_ms()) {
             output.expired += 1;
         } else {
-            pools.extend(pin.checked().map_err(|why| format!("pin {number}: {why}"))?.0);
+            pools.extend(
+                pin.checked()
+                    .map_err(|why| format!("pin {number}: {why}"))?
+                    .0,
+            );
             output.imported += 1;
             output.owned += u64::from(is_owned);
             output.direct += u64::from(is_direct);
@@ -108,9 +144,11 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
         return Err(format!("it has no pins; {FORMATS}").into());
     }
     if pools.len() > MAX_POOLS {
-        return Err(
-            format!("it has {} pairs of replication factors, and a cluster can have {MAX_POOLS}", pools.len()).into()
-        );
+        return Err(format!(
+            "it has {} pairs of replication factors, and a cluster can have {MAX_POOLS}",
+            pools.len()
+        )
+        .into());
     }
     write(batch)?;
     let mut requests = requests.into_inner()?;

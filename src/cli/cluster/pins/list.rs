@@ -49,39 +49,85 @@ impl Item for ClusterPin {
 /// All but the CID, each part after two spaces.
 pub fn details(entry: &EntryReply) -> String {
     let mut parts = Vec::from_iter(entry.name.clone());
-    parts.extend(entry.labels.iter().map(|(key, value)| format!("{key}={value}")));
+    parts.extend(
+        entry
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}")),
+    );
     parts.extend(entry.follows.iter().map(|path| format!("follows {path}")));
     parts.extend(entry.owner.iter().map(|owner| format!("owner {owner}")));
-    parts.extend(entry.expires_ms.map(|at| format!("expires {}", time::utc(at))));
-    parts.extend(entry.replaces.iter().map(|old| format!("replaces {old} once copied")));
-    parts.iter().flat_map(|part| ["  ".into(), printable(part)]).collect()
+    parts.extend(
+        entry
+            .expires_ms
+            .map(|at| format!("expires {}", time::utc(at))),
+    );
+    parts.extend(
+        entry
+            .replaces
+            .iter()
+            .map(|old| format!("replaces {old} once copied")),
+    );
+    parts
+        .iter()
+        .flat_map(|part| ["  ".into(), printable(part)])
+        .collect()
 }
 
 pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(), Failure> {
-    let filters = [("name", &args.name), ("owner", &args.owner), ("expires_within", &args.expires_within)];
-    let mut filters = Vec::from_iter(filters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+    let filters = [
+        ("name", &args.name),
+        ("owner", &args.owner),
+        ("expires_within", &args.expires_within),
+    ];
+    let mut filters = Vec::from_iter(
+        filters
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value.as_deref()?))),
+    );
     filters.extend(args.label.iter().map(|label| ("label", label.as_str())));
-    let (mut listing, mut after, mut left) = (Listing::new(context), args.after, args.limit.map(NonZeroUsize::get));
+    let (mut listing, mut after, mut left) = (
+        Listing::new(context),
+        args.after,
+        args.limit.map(NonZeroUsize::get),
+    );
     // Scripts read one CID a line.
     let is_bare = context.common.quiet || !(args.long || std::io::stdout().is_terminal());
     while left != Some(0) {
-        let (limit, mut query) = (left.map(|left| left.to_string()), [&filters[..], &[("details", "true")]].concat());
+        let (limit, mut query) = (
+            left.map(|left| left.to_string()),
+            [&filters[..], &[("details", "true")]].concat(),
+        );
         let paging = [("after", &after), ("state", &args.state), ("limit", &limit)];
-        query.extend(paging.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
-        let ClusterPinPage { roots, pins } = client.get_json("/api/v1/cluster/pins", &query).await?;
+        query.extend(
+            paging
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value.as_deref()?))),
+        );
+        let ClusterPinPage { roots, pins } =
+            client.get_json("/api/v1/cluster/pins", &query).await?;
         if pins.is_none() && (!filters.is_empty() || left.is_some()) {
-            return Err(Failure::new("the daemon or the leader runs an earlier release, which can only list all pins"));
+            return Err(Failure::new(
+                "the daemon or the leader runs an earlier release, which can only list all pins",
+            ));
         }
-        let plain = |cid| ClusterPin { entry: EntryReply { cid, ..EntryReply::default() }, ..ClusterPin::default() };
+        let plain = |cid| ClusterPin {
+            entry: EntryReply {
+                cid,
+                ..EntryReply::default()
+            },
+            ..ClusterPin::default()
+        };
         for mut pin in pins.unwrap_or_else(|| roots.cids.into_iter().map(plain).collect()) {
             context.rebase(&mut pin.entry.cid)?;
             let entry = &pin.entry;
-            listing.item(
-                &pin,
-                || {
-                    if is_bare { entry.cid.clone() } else { format!("{}{}", entry.cid, details(entry)) }
-                },
-            )?;
+            listing.item(&pin, || {
+                if is_bare {
+                    entry.cid.clone()
+                } else {
+                    format!("{}{}", entry.cid, details(entry))
+                }
+            })?;
             left = left.map(|left| left.saturating_sub(1));
         }
         after = roots.next;
@@ -90,6 +136,8 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
         }
     }
     listing.end()?;
-    after.iter().for_each(|after| context.note(&format!("more may follow: --after {after}")));
+    after
+        .iter()
+        .for_each(|after| context.note(&format!("more may follow: --after {after}")));
     Ok(())
 }

@@ -58,7 +58,9 @@ pub struct CopyOptions {
 impl CopyOptions {
     /// Checks the numbers before any work is done.
     pub fn check(&self) -> Result<(), Failure> {
-        self.copies.map(|target| Pool::new(self.min_copies, target, self.max_copies)).transpose()?;
+        self.copies
+            .map(|target| Pool::new(self.min_copies, target, self.max_copies))
+            .transpose()?;
         Ok(())
     }
 }
@@ -87,10 +89,21 @@ impl Details {
     /// The request, without the keys that are not given: earlier releases refuse them.
     fn request(self, copies: &CopyOptions) -> serde_json::Value {
         let labels = (!self.label.is_empty()).then(|| self.label.into_iter().collect());
-        let texts = [("name", self.name), ("expire_in", self.expire_in), ("owner", self.owner)];
-        let others = [("labels", labels), ("follow", self.follow.then_some(json!(true)))];
+        let texts = [
+            ("name", self.name),
+            ("expire_in", self.expire_in),
+            ("owner", self.owner),
+        ];
+        let others = [
+            ("labels", labels),
+            ("follow", self.follow.then_some(json!(true))),
+        ];
         let mut request = json!(copies);
-        for (key, value) in texts.map(|(key, text)| (key, text.map(Into::into))).into_iter().chain(others) {
+        for (key, value) in texts
+            .map(|(key, text)| (key, text.map(Into::into)))
+            .into_iter()
+            .chain(others)
+        {
             if let Some(value) = value {
                 request[key] = value;
             }
@@ -199,7 +212,11 @@ struct RecoverOutput {
 }
 
 /// Pins roots in the cluster.
-pub async fn add(client: &Client, cids: &[String], copies: &CopyOptions) -> Result<Vec<String>, ClientError> {
+pub async fn add(
+    client: &Client,
+    cids: &[String],
+    copies: &CopyOptions,
+) -> Result<Vec<String>, ClientError> {
     change(client, "/api/v1/cluster/pins", json!(copies), cids).await
 }
 
@@ -214,14 +231,21 @@ async fn change(
     for part in cids.chunks(CIDS_PER_REQUEST) {
         body["cids"] = json!(part);
         let reply: ClusterPinsReply = client.post_json(route, &body).await?;
-        reply.notes.iter().for_each(|note| write_stderr(&format!("{}\n", printable(note))));
+        reply
+            .notes
+            .iter()
+            .for_each(|note| write_stderr(&format!("{}\n", printable(note))));
         changed.extend(reply.cids);
     }
     Ok(changed)
 }
 
 /// Only a status without `wait_ms` has the buckets of the copies, for which their holders walk them.
-async fn status(client: &Client, cid: &str, wait_ms: Option<u64>) -> Result<ReplicasReply, ClientError> {
+async fn status(
+    client: &Client,
+    cid: &str,
+    wait_ms: Option<u64>,
+) -> Result<ReplicasReply, ClientError> {
     let wait = wait_ms.map(|wait_ms| wait_ms.to_string());
     let mut query = vec![("cid", cid)];
     query.extend(wait.as_deref().map(|wait| ("wait_ms", wait)));
@@ -229,28 +253,61 @@ async fn status(client: &Client, cid: &str, wait_ms: Option<u64>) -> Result<Repl
 }
 
 /// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as version 1.
-async fn find(client: &Client, cid: &str, wait_ms: Option<u64>) -> Result<ReplicasReply, ClientError> {
-    let v1 =
-        cid::parse(cid).ok().filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code());
-    match (status(client, cid, wait_ms).await, v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok())) {
-        (Err(error @ ClientError::Refused { kind: Kind::NotFound, .. }), Some(v0)) => {
-            status(client, &v0.to_string(), wait_ms)
-                .await
-                .map_err(|other| if other.kind() == Kind::NotFound { error } else { other })
-        }
+async fn find(
+    client: &Client,
+    cid: &str,
+    wait_ms: Option<u64>,
+) -> Result<ReplicasReply, ClientError> {
+    let v1 = cid::parse(cid)
+        .ok()
+        .filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code());
+    match (
+        status(client, cid, wait_ms).await,
+        v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok()),
+    ) {
+        (
+            Err(
+                error @ ClientError::Refused {
+                    kind: Kind::NotFound,
+                    ..
+                },
+            ),
+            Some(v0),
+        ) => status(client, &v0.to_string(), wait_ms)
+            .await
+            .map_err(|other| {
+                if other.kind() == Kind::NotFound {
+                    error
+                } else {
+                    other
+                }
+            }),
         (found, _) => found,
     }
 }
 
 /// Waits until a pin has its minimum of copies, at most until `--timeout` after the command `began`.
-async fn replicated(client: &Client, context: &Context, cid: &str, began: Instant) -> Result<ReplicasReply, Failure> {
+async fn replicated(
+    client: &Client,
+    context: &Context,
+    cid: &str,
+    began: Instant,
+) -> Result<ReplicasReply, Failure> {
     // Each request has the time limit too.
-    let wait_ms = context.timeout().map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
+    let wait_ms = context
+        .timeout()
+        .map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
     let mut full_before = None;
     loop {
-        let left = context.timeout_or(None).map(|limit| limit.saturating_sub(began.elapsed()));
-        let status =
-            status(client, cid, Some(left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64)))).await?;
+        let left = context
+            .timeout_or(None)
+            .map(|limit| limit.saturating_sub(began.elapsed()));
+        let status = status(
+            client,
+            cid,
+            Some(left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64))),
+        )
+        .await?;
         if status.replicated {
             return Ok(status);
         }
@@ -258,12 +315,21 @@ async fn replicated(client: &Client, context: &Context, cid: &str, began: Instan
         let full = full_holders(&status);
         if full.is_some() && full == full_before {
             let advice = "the pin stays until `ipfs-kit cluster pin rm`";
-            return Err(Failure::new(format!("too few members have space for {cid}; {advice}.\n{}", text(&status))));
+            return Err(Failure::new(format!(
+                "too few members have space for {cid}; {advice}.\n{}",
+                text(&status)
+            )));
         }
         full_before = full;
 
-        if let Some(limit) = context.timeout_or(None).filter(|limit| began.elapsed() >= *limit) {
-            return Err(Failure::new(format!("too few copies after {limit:?}; the pin stays.\n{}", text(&status))));
+        if let Some(limit) = context
+            .timeout_or(None)
+            .filter(|limit| began.elapsed() >= *limit)
+        {
+            return Err(Failure::new(format!(
+                "too few copies after {limit:?}; the pin stays.\n{}",
+                text(&status)
+            )));
         }
     }
 }
@@ -282,7 +348,11 @@ fn full_holders(status: &ReplicasReply) -> Option<usize> {
     (full > 0).then_some(full)
 }
 
-async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> Result<Vec<String>, ClientError> {
+async fn cids_of(
+    client: &Client,
+    context: &Context,
+    arguments: Vec<String>,
+) -> Result<Vec<String>, ClientError> {
     let mut cids = Vec::with_capacity(arguments.len());
     for argument in arguments {
         cids.push(cid_of(client, context, argument).await?);
@@ -297,35 +367,79 @@ async fn show_added(
     added: Vec<String>,
     wait: Option<Instant>,
 ) -> Result<(), Failure> {
-    let waits = stream::iter(added.iter().filter_map(|cid| Some(replicated(client, context, cid, wait?))));
-    let pins = with_waiting_line(context, "copies", waits.buffered(CONCURRENT_STATUS).try_collect()).await?;
+    let waits = stream::iter(
+        added
+            .iter()
+            .filter_map(|cid| Some(replicated(client, context, cid, wait?))),
+    );
+    let pins = with_waiting_line(
+        context,
+        "copies",
+        waits.buffered(CONCURRENT_STATUS).try_collect(),
+    )
+    .await?;
     let output = AddOutput { pins, added };
     context.show(&output, || match output.pins.is_empty() {
-        true => output.added.iter().map(|cid| format!("pinned {cid}")).collect::<Vec<_>>().join("\n"),
+        true => output
+            .added
+            .iter()
+            .map(|cid| format!("pinned {cid}"))
+            .collect::<Vec<_>>()
+            .join("\n"),
         false => output.pins.iter().map(text).collect::<Vec<_>>().join("\n"),
     })
 }
 
-pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+pub async fn pin(
+    command: ClusterPinCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     let began = time::now();
     match command {
-        ClusterPinCommand::Add { cids, copies, details, wait } => {
-            let cids = if details.follow { cids } else { cids_of(client, context, cids).await? };
-            let adding = change(client, "/api/v1/cluster/pins", details.request(&copies), &cids);
+        ClusterPinCommand::Add {
+            cids,
+            copies,
+            details,
+            wait,
+        } => {
+            let cids = if details.follow {
+                cids
+            } else {
+                cids_of(client, context, cids).await?
+            };
+            let adding = change(
+                client,
+                "/api/v1/cluster/pins",
+                details.request(&copies),
+                &cids,
+            );
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
             show_added(client, context, added, wait.then_some(began)).await
         }
-        ClusterPinCommand::Update { from, to, owner, name, wait } => {
+        ClusterPinCommand::Update {
+            from,
+            to,
+            owner,
+            name,
+            wait,
+        } => {
             let cids = cids_of(client, context, vec![from, to]).await?;
             let mut request = json!({"from": cids[0], "to": cids[1], "owner": owner});
             if let Some(name) = name {
                 request["name"] = name.into();
             }
 
-            let updating = client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/update", &request);
-            let added = with_waiting_line(context, "the cluster's log", updating).await?.cids;
+            let updating =
+                client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/update", &request);
+            let added = with_waiting_line(context, "the cluster's log", updating)
+                .await?
+                .cids;
             if !wait && cids[0] != cids[1] {
-                context.note(&format!("{} stays until {} has its copies", cids[0], cids[1]));
+                context.note(&format!(
+                    "{} stays until {} has its copies",
+                    cids[0], cids[1]
+                ));
             }
             show_added(client, context, added, wait.then_some(began)).await
         }
@@ -334,13 +448,18 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
         ClusterPinCommand::Import { file } => import::run(file, client, context).await,
         ClusterPinCommand::Status { cid } => {
             let cid = cid_of(client, context, cid).await?;
-            let status = with_waiting_line(context, "the leader's answer", find(client, &cid, None)).await?;
+            let status =
+                with_waiting_line(context, "the leader's answer", find(client, &cid, None)).await?;
             let names = super::names::Names::read(client).await;
             context.show(&status, || names.annotate(&text(&status)))
         }
         ClusterPinCommand::Recover => {
-            let _: ClusterPinsReply = client.post_json("/api/v1/cluster/pins/recover", &json!({})).await?;
-            context.show(&RecoverOutput { told: true }, || "the members try failed copies again".into())
+            let _: ClusterPinsReply = client
+                .post_json("/api/v1/cluster/pins/recover", &json!({}))
+                .await?;
+            context.show(&RecoverOutput { told: true }, || {
+                "the members try failed copies again".into()
+            })
         }
     }
 }
@@ -362,7 +481,10 @@ fn parts_text(parts: &PartsReply) -> String {
         out.push_str(&format!("\n  {}: {risk}", printable(path)));
     }
     if parts.at_risk.len() > SHOWN_PATHS {
-        out.push_str(&format!("\n  and {} more, which `--format json` lists", parts.at_risk.len() - SHOWN_PATHS));
+        out.push_str(&format!(
+            "\n  and {} more, which `--format json` lists",
+            parts.at_risk.len() - SHOWN_PATHS
+        ));
     }
     if parts.more_at_risk && !parts.at_risk.is_empty() {
         out.push_str("\n  further paths are at risk and not listed");
@@ -373,16 +495,35 @@ fn parts_text(parts: &PartsReply) -> String {
 }
 
 fn text(status: &ReplicasReply) -> String {
-    let short = if status.replicated { "" } else { ", fewer than the minimum" };
-    let mut out = format!("{}: {} of {} copies{short}", status.cid, status.complete, status.target);
+    let short = if status.replicated {
+        ""
+    } else {
+        ", fewer than the minimum"
+    };
+    let mut out = format!(
+        "{}: {} of {} copies{short}",
+        status.cid, status.complete, status.target
+    );
     if let Some(parts) = &status.parts {
         out.push_str(&parts_text(parts));
     }
 
-    let are_parts_complete = status.parts.as_ref().is_some_and(|parts| parts.lacking == 0);
+    let are_parts_complete = status
+        .parts
+        .as_ref()
+        .is_some_and(|parts| parts.lacking == 0);
     for copy in status.copies.iter().filter(|_| !are_parts_complete) {
-        let zone = copy.zone.as_ref().map(|zone| format!(" in {}", printable(zone))).unwrap_or_default();
-        out.push_str(&format!("\n  {} {}{zone}{}", copy.peer, copy.state, printable(&copy.remarks())));
+        let zone = copy
+            .zone
+            .as_ref()
+            .map(|zone| format!(" in {}", printable(zone)))
+            .unwrap_or_default();
+        out.push_str(&format!(
+            "\n  {} {}{zone}{}",
+            copy.peer,
+            copy.state,
+            printable(&copy.remarks())
+        ));
     }
     for note in &status.risk.notes {
         out.push_str(&format!("\n  {}", printable(note)));

@@ -46,7 +46,8 @@ pub struct Exported {
 impl Exported {
     /// Whether it is a shard or a list of shards. The pin of their root covers the content.
     pub fn is_shard(&self) -> bool {
-        matches!(self.kind.as_str(), Some("shard-pin" | "clusterdag-pin")) || matches!(self.kind.as_u64(), Some(8 | 16))
+        matches!(self.kind.as_str(), Some("shard-pin" | "clusterdag-pin"))
+            || matches!(self.kind.as_u64(), Some(8 | 16))
     }
 
     /// Whether it has an owner or follows a name, which an imported pin does not.
@@ -60,21 +61,47 @@ impl Exported {
 
     /// Whether it asks for a copy on every peer, or for more than a pin can have.
     pub fn has_too_many_copies(&self) -> bool {
-        self.replication_factor_max.is_some_and(|max| max < 0 || max > MAX_COPIES.into())
+        self.replication_factor_max
+            .is_some_and(|max| max < 0 || max > MAX_COPIES.into())
     }
 
     pub fn converted(self) -> Result<ImportedPin, String> {
-        let cid = self.cid.as_str().or(self.cid["/"].as_str()).ok_or("its `cid` is missing or no text")?.to_owned();
-        let expiry = self.expire_at.map(|text| text.parse::<Timestamp>()).transpose();
-        let expiry = expiry.map_err(|_| "its 'expire_at' is no time such as 2030-01-31T12:00:00Z")?;
+        let cid = self
+            .cid
+            .as_str()
+            .or(self.cid["/"].as_str())
+            .ok_or("its `cid` is missing or no text")?
+            .to_owned();
+        let expiry = self
+            .expire_at
+            .map(|text| text.parse::<Timestamp>())
+            .transpose();
+        let expiry =
+            expiry.map_err(|_| "its 'expire_at' is no time such as 2030-01-31T12:00:00Z")?;
         // The years 1 and 1970 both stand for no expiry.
-        let expires_ms =
-            expiry.and_then(|at| u64::try_from(at.as_millisecond()).ok()).filter(|at| *at > 0).or(self.expires_ms);
-        let number = |factor: Option<i64>| factor.filter(|n| *n > 0).map(|n| n.min(MAX_COPIES.into()) as u8);
+        let expires_ms = expiry
+            .and_then(|at| u64::try_from(at.as_millisecond()).ok())
+            .filter(|at| *at > 0)
+            .or(self.expires_ms);
+        let number = |factor: Option<i64>| {
+            factor
+                .filter(|n| *n > 0)
+                .map(|n| n.min(MAX_COPIES.into()) as u8)
+        };
         let copies = number(self.replication_factor_max);
         let min_copies = copies.and(number(self.replication_factor_min));
-        let (name, labels) = (self.name.filter(|name| !name.is_empty()), self.metadata.unwrap_or_default());
-        Ok(ImportedPin { cid, name, labels, expires_ms, copies, min_copies })
+        let (name, labels) = (
+            self.name.filter(|name| !name.is_empty()),
+            self.metadata.unwrap_or_default(),
+        );
+        Ok(ImportedPin {
+            cid,
+            name,
+            labels,
+            expires_ms,
+            copies,
+            min_copies,
+        })
     }
 }
 
@@ -86,29 +113,48 @@ pub fn read(mut input: Box<dyn BufRead>) -> io::Result<Pins> {
         input.consume(mark);
         if encoding != encoding_rs::UTF_8 {
             let mut bytes = Vec::new();
-            let is_whole = (input.take(MAX_UTF16_BYTES).read_to_end(&mut bytes)? as u64) < MAX_UTF16_BYTES;
-            let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes).filter(|_| is_whole);
-            let wrong = || io::Error::other("its UTF-16 is damaged or over 1 GiB; save it as UTF-8");
+            let is_whole =
+                (input.take(MAX_UTF16_BYTES).read_to_end(&mut bytes)? as u64) < MAX_UTF16_BYTES;
+            let text = encoding
+                .decode_without_bom_handling_and_without_replacement(&bytes)
+                .filter(|_| is_whole);
+            let wrong =
+                || io::Error::other("its UTF-16 is damaged or over 1 GiB; save it as UTF-8");
             input = Box::new(Cursor::new(text.ok_or_else(wrong)?.into_owned()));
         }
     }
 
     // A pipe may deliver the leading white space alone. It is kept for the numbers of the lines.
     let mut start = Vec::new();
-    input.by_ref().take(MAX_LINE_BYTES).read_to_end(&mut start)?;
+    input
+        .by_ref()
+        .take(MAX_LINE_BYTES)
+        .read_to_end(&mut start)?;
     let first = start.trim_ascii_start().first().copied();
     let input = io::BufReader::new(Cursor::new(start).chain(input));
 
     Ok(match first {
-        Some(b'[') => Box::new(serde_json::from_reader::<_, Vec<Exported>>(input)?.into_iter().map(Ok)),
-        Some(b'{') => Box::new(Deserializer::from_reader(input).into_iter().flat_map(pins_in)),
+        Some(b'[') => Box::new(
+            serde_json::from_reader::<_, Vec<Exported>>(input)?
+                .into_iter()
+                .map(Ok),
+        ),
+        Some(b'{') => Box::new(
+            Deserializer::from_reader(input)
+                .into_iter()
+                .flat_map(pins_in),
+        ),
         _ => Box::new(listed_cids(input)),
     })
 }
 
 fn pins_in(object: serde_json::Result<Exported>) -> Vec<io::Result<Exported>> {
     match object {
-        Ok(Exported { pins: Some(pins), cid: Value::Null, .. }) => pins.into_iter().map(Ok).collect(),
+        Ok(Exported {
+            pins: Some(pins),
+            cid: Value::Null,
+            ..
+        }) => pins.into_iter().map(Ok).collect(),
         pin => vec![pin.map_err(io::Error::from)],
     }
 }
@@ -116,9 +162,15 @@ fn pins_in(object: serde_json::Result<Exported>) -> Vec<io::Result<Exported>> {
 fn listed_cids(mut input: impl BufRead) -> impl Iterator<Item = io::Result<Exported>> {
     let lines = (1u64..).map_while(move |number| {
         let mut line = Vec::new();
-        match input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line) {
+        match input
+            .by_ref()
+            .take(MAX_LINE_BYTES)
+            .read_until(b'\n', &mut line)
+        {
             Ok(0) => None,
-            Ok(_) => Some(pin_in_line(&line).map_err(|why| io::Error::other(format!("line {number}: {why}")))),
+            Ok(_) => Some(
+                pin_in_line(&line).map_err(|why| io::Error::other(format!("line {number}: {why}"))),
+            ),
             Err(error) => Some(Err(error)),
         }
     });
@@ -143,6 +195,10 @@ fn pin_in_line(line: &[u8]) -> Result<Option<Exported>, String> {
         return Err("it has more than one word".into());
     }
 
-    let root = cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text)).map_err(|error| error.to_string())?;
-    Ok(Some(Exported { cid: root.to_string().into(), ..Exported::default() }))
+    let root = cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text))
+        .map_err(|error| error.to_string())?;
+    Ok(Some(Exported {
+        cid: root.to_string().into(),
+        ..Exported::default()
+    }))
 }

@@ -9,7 +9,10 @@ use serde_json::json;
 use super::{CONCURRENT_STATUS, change, find, status};
 use crate::{
     base::Kind,
-    cli::{Context, Failure, content::resolve::cid_of, output::printable::printable, tasks::task::with_waiting_line},
+    cli::{
+        Context, Failure, content::resolve::cid_of, output::printable::printable,
+        tasks::task::with_waiting_line,
+    },
     cluster::catalog::Owner,
     http::{
         Client,
@@ -46,17 +49,30 @@ pub struct RemoveOutput {
 
 /// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that calls can be repeated.
 pub async fn run(
-    RemoveArgs { cids: arguments, owner, all, name }: RemoveArgs,
+    RemoveArgs {
+        cids: arguments,
+        owner,
+        all,
+        name,
+    }: RemoveArgs,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
     let (mut removed, mut cids) = (Vec::new(), Vec::new());
     if all {
-        let _: ClusterPinsReply = client.post_json(ROUTE, &json!({"cids": [], "owner": owner, "all": true})).await?;
-        return context.show(&RemoveOutput { removed }, || "the owner has no pins now".into());
+        let _: ClusterPinsReply = client
+            .post_json(ROUTE, &json!({"cids": [], "owner": owner, "all": true}))
+            .await?;
+        return context.show(&RemoveOutput { removed }, || {
+            "the owner has no pins now".into()
+        });
     }
     for argument in arguments {
-        if owner.is_none() && name.is_none() && ContentPath::is_named(&argument) && unfollow(client, &argument).await? {
+        if owner.is_none()
+            && name.is_none()
+            && ContentPath::is_named(&argument)
+            && unfollow(client, &argument).await?
+        {
             removed.push(argument);
         } else {
             cids.push(cid_of(client, context, argument).await?);
@@ -64,7 +80,9 @@ pub async fn run(
     }
     let (mut unknown, mut problems, mut sent) = (Vec::new(), Vec::new(), Vec::new());
     let is_removed = |pin: &ReplicasReply, entry: &EntryReply| {
-        let has_name = name.as_deref().is_none_or(|name| name == entry.name.as_deref().unwrap_or_default());
+        let has_name = name
+            .as_deref()
+            .is_none_or(|name| name == entry.name.as_deref().unwrap_or_default());
         entry.cid == pin.cid && entry.owner == owner && entry.follows.is_none() && has_name
     };
     let mut effects = Vec::new();
@@ -79,46 +97,75 @@ pub async fn run(
             sent.push(answer.as_ref().map_or(cid, |pin| &pin.cid).clone());
             match answer {
                 Ok(pin) => {
-                    let (own, others): (Vec<_>, Vec<_>) =
-                        pin.entries.iter().cloned().partition(|entry| is_removed(&pin, entry));
+                    let (own, others): (Vec<_>, Vec<_>) = pin
+                        .entries
+                        .iter()
+                        .cloned()
+                        .partition(|entry| is_removed(&pin, entry));
                     match others.first() {
                         Some(other) if own.is_empty() => problems.push(kept_by(&pin.cid, other)),
                         _ => {
                             removed.push(pin.cid.clone());
-                            effects.push(Effect { cid: pin.cid, removed: own, is_still_kept: !others.is_empty() });
+                            effects.push(Effect {
+                                cid: pin.cid,
+                                removed: own,
+                                is_still_kept: !others.is_empty(),
+                            });
                         }
                     }
                 }
-                Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
+                Err(ClientError::Refused {
+                    kind: Kind::NotFound,
+                    ..
+                }) => unknown.push(cid.as_str()),
                 Err(error) => return Err(error),
             }
         }
 
         // Earlier releases refuse keys that they do not know.
         let keys = [("owner", &owner), ("name", &name)];
-        let request = keys.into_iter().filter_map(|(key, value)| Some((key, value.clone()?))).collect();
+        let request = keys
+            .into_iter()
+            .filter_map(|(key, value)| Some((key, value.clone()?)))
+            .collect();
         change(client, ROUTE, request, &sent).await
     };
     with_waiting_line(context, "the cluster's log", removing).await?;
     let output = RemoveOutput { removed };
     if !output.removed.is_empty() {
-        let lines = || output.removed.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n");
+        let lines = || {
+            output
+                .removed
+                .iter()
+                .map(|cid| format!("unpinned {cid}"))
+                .collect::<Vec<_>>()
+                .join("\n")
+        };
         context.show(&output, lines)?;
     }
     for effect in effects {
         effect.tell(client, context).await;
     }
     if !unknown.is_empty() {
-        problems
-            .push(format!("the cluster does not pin {}; 'ipfs-kit cluster pin ls' lists its pins", unknown.join(", ")));
+        problems.push(format!(
+            "the cluster does not pin {}; 'ipfs-kit cluster pin ls' lists its pins",
+            unknown.join(", ")
+        ));
     }
-    if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join("\n"))) }
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(problems.join("\n")))
+    }
 }
 
 /// False if no pin follows the path.
 async fn unfollow(client: &Client, path: &str) -> Result<bool, ClientError> {
     match change(client, ROUTE, json!({}), &[path.into()]).await {
-        Err(ClientError::Refused { kind: Kind::NotFound | Kind::Invalid, .. }) => Ok(false),
+        Err(ClientError::Refused {
+            kind: Kind::NotFound | Kind::Invalid,
+            ..
+        }) => Ok(false),
         result => result.map(|_| true),
     }
 }
@@ -134,18 +181,33 @@ impl Effect {
     async fn tell(self, client: &Client, context: &Context) {
         let cid = &self.cid;
         if self.removed.len() > 1 {
-            let names: Vec<_> = self.removed.iter().map(|pin| pin.name.as_deref().unwrap_or("(no name)")).collect();
-            context.note(&printable(&format!("removed {} pins of {cid}: {}", names.len(), names.join(", "))));
+            let names: Vec<_> = self
+                .removed
+                .iter()
+                .map(|pin| pin.name.as_deref().unwrap_or("(no name)"))
+                .collect();
+            context.note(&printable(&format!(
+                "removed {} pins of {cid}: {}",
+                names.len(),
+                names.join(", ")
+            )));
         }
         if self.is_still_kept {
-            context.note(&format!("other pins still keep {cid}; 'ipfs-kit why {cid}' lists them"));
+            context.note(&format!(
+                "other pins still keep {cid}; 'ipfs-kit why {cid}' lists them"
+            ));
         }
 
         for pin in &self.removed {
             let Some(old) = &pin.replaces else { continue };
             let is_back = |entry: &EntryReply| entry.cid == *old && entry.owner == pin.owner;
-            if status(client, old, Some(0)).await.is_ok_and(|now| now.entries.iter().any(is_back)) {
-                context.note(&format!("{old} stays pinned: {cid} was to replace it, and was not copied yet"));
+            if status(client, old, Some(0))
+                .await
+                .is_ok_and(|now| now.entries.iter().any(is_back))
+            {
+                context.note(&format!(
+                    "{old} stays pinned: {cid} was to replace it, and was not copied yet"
+                ));
             }
         }
     }
@@ -163,5 +225,7 @@ fn kept_by(cid: &str, other: &EntryReply) -> String {
         Owner::Job(job) | Owner::Checkpoint { job, .. } => format!("job rm {job}"),
         _ => format!("cluster pin rm {arguments}"),
     };
-    printable(&format!("{cid} is kept by another pin, which 'ipfs-kit {command}' removes"))
+    printable(&format!(
+        "{cid} is kept by another pin, which 'ipfs-kit {command}' removes"
+    ))
 }

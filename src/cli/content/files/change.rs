@@ -76,9 +76,17 @@ pub struct CpArgs {
 
 pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_cp(&args.source, &args.dest, args.parents, args.force, flush).await?;
+    node.client()
+        .files_cp(&args.source, &args.dest, args.parents, args.force, flush)
+        .await?;
     node.close().await;
-    context.show(&CopyOutput { source: args.source, dest: args.dest }, String::new)
+    context.show(
+        &CopyOutput {
+            source: args.source,
+            dest: args.dest,
+        },
+        String::new,
+    )
 }
 
 /// Moves a file or directory: into DEST if that is an existing directory, else to DEST, replacing a file.
@@ -97,9 +105,17 @@ pub struct MvArgs {
 
 pub async fn mv(args: MvArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_mv(&args.source, &args.dest, flush).await?;
+    node.client()
+        .files_mv(&args.source, &args.dest, flush)
+        .await?;
     node.close().await;
-    context.show(&CopyOutput { source: args.source, dest: args.dest }, String::new)
+    context.show(
+        &CopyOutput {
+            source: args.source,
+            dest: args.dest,
+        },
+        String::new,
+    )
 }
 
 /// Creates a directory.
@@ -129,9 +145,20 @@ pub struct MkdirArgs {
 
 pub async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let mtime = args.mtime.map(|seconds| (seconds, args.mtime_nsecs));
-    let attributes = FilesAttributes { mode: args.mode, mtime };
+    let attributes = FilesAttributes {
+        mode: args.mode,
+        mtime,
+    };
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_mkdir(&args.path, args.parents, &args.style.of(), &attributes, flush).await?;
+    node.client()
+        .files_mkdir(
+            &args.path,
+            args.parents,
+            &args.style.of(),
+            &attributes,
+            flush,
+        )
+        .await?;
     node.close().await;
     context.show(&PathOutput { path: args.path }, String::new)
 }
@@ -157,12 +184,21 @@ pub struct RmArgs {
 
 pub async fn rm(args: RmArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     if !flush {
-        return Err(Failure::new("files rm is always durable when it returns; leave out --flush=false"));
+        return Err(Failure::new(
+            "files rm is always durable when it returns; leave out --flush=false",
+        ));
     }
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_rm(&args.paths, args.recursive, args.force).await?;
+    node.client()
+        .files_rm(&args.paths, args.recursive, args.force)
+        .await?;
     node.close().await;
-    context.show(&RmOutput { removed: args.paths }, String::new)
+    context.show(
+        &RmOutput {
+            removed: args.paths,
+        },
+        String::new,
+    )
 }
 
 /// Makes all changes durable.
@@ -177,7 +213,9 @@ pub struct FlushArgs {
 
 pub async fn flush(args: FlushArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let output = FlushOutput { cid: node.client().files_flush(&args.path).await? };
+    let output = FlushOutput {
+        cid: node.client().files_flush(&args.path).await?,
+    };
     node.close().await;
     context.show(&output, || output.cid.clone())
 }
@@ -196,7 +234,9 @@ pub struct ChcidArgs {
 
 pub async fn chcid(args: ChcidArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_chcid(&args.path, &args.style.of(), flush).await?;
+    node.client()
+        .files_chcid(&args.path, &args.style.of(), flush)
+        .await?;
     node.close().await;
     context.show(&PathOutput { path: args.path }, String::new)
 }
@@ -216,9 +256,17 @@ pub struct ChmodArgs {
 
 pub async fn chmod(args: ChmodArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    node.client().files_chmod(args.mode, &args.path, flush).await?;
+    node.client()
+        .files_chmod(args.mode, &args.path, flush)
+        .await?;
     node.close().await;
-    context.show(&ChmodOutput { path: args.path, mode: format!("{:04o}", args.mode) }, String::new)
+    context.show(
+        &ChmodOutput {
+            path: args.path,
+            mode: format!("{:04o}", args.mode),
+        },
+        String::new,
+    )
 }
 
 /// Records a modification time, the current one by default.
@@ -263,12 +311,16 @@ pub struct ChrootArgs {
 
 pub async fn chroot(args: ChrootArgs, context: &Context) -> Result<(), Failure> {
     if !args.confirm {
-        return Err(Failure::new("this replaces the whole files tree; add --confirm to do it"));
+        return Err(Failure::new(
+            "this replaces the whole files tree; add --confirm to do it",
+        ));
     }
     let node = reach::node(context, Need::Repo).await?;
     let old = node.client().files_chroot(args.cid.as_deref()).await?;
     let new = node.client().files_stat("/", false).await?.hash;
     node.close().await;
     let output = ChrootOutput { old, new };
-    context.show(&output, || format!("the root was {}, now it is {}", output.old, output.new))
+    context.show(&output, || {
+        format!("the root was {}, now it is {}", output.old, output.new)
+    })
 }

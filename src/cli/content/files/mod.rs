@@ -81,7 +81,10 @@ struct Style {
 
 impl Style {
     fn of(self) -> FilesStyle {
-        FilesStyle { cid_version: self.cid_version, hash: self.hash }
+        FilesStyle {
+            cid_version: self.cid_version,
+            hash: self.hash,
+        }
     }
 }
 

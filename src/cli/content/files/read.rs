@@ -52,19 +52,32 @@ pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
     if !args.unsorted {
         entries.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    let entry = |LsEntry { name, kind, size, hash }| Entry {
+    let entry = |LsEntry {
+                     name,
+                     kind,
+                     size,
+                     hash,
+                 }| Entry {
         name,
-        kind: args.long.then_some(if kind == 1 { "directory" } else { "file" }),
+        kind: args
+            .long
+            .then_some(if kind == 1 { "directory" } else { "file" }),
         size: args.long.then_some(size),
         cid: args.long.then_some(hash),
     };
-    let output = LsOutput { entries: entries.into_iter().map(entry).collect() };
+    let output = LsOutput {
+        entries: entries.into_iter().map(entry).collect(),
+    };
     context.show(&output, || output.entries.iter().map(Entry::text).collect())
 }
 
 impl Entry {
     fn text(&self) -> String {
-        let slash = if self.kind == Some("directory") { "/" } else { "" };
+        let slash = if self.kind == Some("directory") {
+            "/"
+        } else {
+            ""
+        };
         match (&self.cid, self.size) {
             (Some(cid), Some(size)) => format!("{}{slash}\t{cid}\t{size}\n", self.name),
             _ => format!("{}\n", self.name),
@@ -138,7 +151,10 @@ struct StatOutput {
 
 pub async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let stat = node.client().files_stat(&args.path, args.with_local).await?;
+    let stat = node
+        .client()
+        .files_stat(&args.path, args.with_local)
+        .await?;
     node.close().await;
     let mode = u32::from_str_radix(&stat.mode, 8).ok();
     let output = StatOutput {
@@ -177,13 +193,27 @@ impl StatOutput {
             ("<mode>", self.go_mode.map_or_else(unset, mode_letters)),
             ("<mode-octal>", self.mode.clone().unwrap_or_else(unset)),
             ("<mtime>", mtime.map_or_else(unset, shown_time)),
-            ("<mtime-secs>", mtime.map_or_else(unset, |secs| secs.to_string())),
-            ("<mtime-nsecs>", nsecs.map_or_else(unset, |nsecs| nsecs.to_string())),
+            (
+                "<mtime-secs>",
+                mtime.map_or_else(unset, |secs| secs.to_string()),
+            ),
+            (
+                "<mtime-nsecs>",
+                nsecs.map_or_else(unset, |nsecs| nsecs.to_string()),
+            ),
         ];
-        let mut out = pairs.iter().fold(template.to_owned(), |text, (word, value)| text.replace(word, value));
+        let mut out = pairs
+            .iter()
+            .fold(template.to_owned(), |text, (word, value)| {
+                text.replace(word, value)
+            });
         if let Some(local) = self.size_local {
             let share = 100.0 * local as f64 / self.cumulative_size.max(1) as f64;
-            out.push_str(&format!("\nLocal: {} of {} ({share:.2}%)", decimal(local), decimal(self.cumulative_size)));
+            out.push_str(&format!(
+                "\nLocal: {} of {} ({share:.2}%)",
+                decimal(local),
+                decimal(self.cumulative_size)
+            ));
         }
         out
     }
@@ -200,13 +230,20 @@ pub(in crate::cli) fn mode_letters(mode: u32) -> String {
         mode if mode & MODE_SYMLINK != 0 => 'l',
         _ => '-',
     };
-    let bits = "rwxrwxrwx".chars().enumerate().map(|(at, c)| if mode & (0o400 >> at) != 0 { c } else { '-' });
+    let bits = "rwxrwxrwx"
+        .chars()
+        .enumerate()
+        .map(|(at, c)| if mode & (0o400 >> at) != 0 { c } else { '-' });
     std::iter::once(first).chain(bits).collect()
 }
 
 /// Seconds since 1970 as `2 Jan 2006, 15:04:05 UTC`.
 fn shown_time(seconds: i64) -> String {
-    let at = Timestamp::from_second(seconds).unwrap_or(if seconds < 0 { Timestamp::MIN } else { Timestamp::MAX });
+    let at = Timestamp::from_second(seconds).unwrap_or(if seconds < 0 {
+        Timestamp::MIN
+    } else {
+        Timestamp::MAX
+    });
     at.strftime("%-d %b %-Y, %H:%M:%S UTC").to_string()
 }
 
@@ -223,7 +260,11 @@ fn decimal(bytes: u64) -> String {
         unit += 1;
     }
     let value = (value * 10.0 + 0.5).floor() / 10.0;
-    if value < 10.0 { format!("{value:.1} {}", UNITS[unit]) } else { format!("{value:.0} {}", UNITS[unit]) }
+    if value < 10.0 {
+        format!("{value:.1} {}", UNITS[unit])
+    } else {
+        format!("{value:.0} {}", UNITS[unit])
+    }
 }
 
 /// Writes a file's bytes to standard output, whatever --format says.
@@ -245,7 +286,10 @@ pub struct ReadArgs {
 
 pub async fn read(args: ReadArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let mut reply = node.client().files_read(&args.path, args.offset, args.count).await?;
+    let mut reply = node
+        .client()
+        .files_read(&args.path, args.offset, args.count)
+        .await?;
     output::copy(&mut reply, |_| ()).await?;
     node.close().await;
     Ok(())
@@ -267,10 +311,18 @@ mod tests {
         }
         assert_eq!(mode_letters(MODE_DIR | 0o755), "drwxr-xr-x");
         assert_eq!(mode_letters(MODE_SYMLINK | 0o777), "lrwxrwxrwx");
-        assert_eq!((mode_letters(0o604), octal(0o604)), ("-rw----r--".into(), "0604".into()));
-        for (bytes, shown) in
-            [(0, "0 B"), (9, "9 B"), (10, "10 B"), (1000, "1.0 kB"), (82_854, "83 kB"), (1 << 30, "1.1 GB")]
-        {
+        assert_eq!(
+            (mode_letters(0o604), octal(0o604)),
+            ("-rw----r--".into(), "0604".into())
+        );
+        for (bytes, shown) in [
+            (0, "0 B"),
+            (9, "9 B"),
+            (10, "10 B"),
+            (1000, "1.0 kB"),
+            (82_854, "83 kB"),
+            (1 << 30, "1.1 GB"),
+        ] {
             assert_eq!(decimal(bytes), shown);
         }
     }

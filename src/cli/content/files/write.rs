@@ -58,7 +58,9 @@ pub async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<()
         style: args.style.of(),
         attributes: FilesAttributes::default(),
     };
-    node.client().files_write(&args.path, &args.data, &options, flush).await?;
+    node.client()
+        .files_write(&args.path, &args.data, &options, flush)
+        .await?;
     node.close().await;
     context.show(&PathOutput { path: args.path }, String::new)
 }

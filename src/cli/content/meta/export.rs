@@ -43,7 +43,10 @@ pub async fn pages(
 ) -> Result<(), Failure> {
     let mut after = None::<String>;
     loop {
-        let query = after.iter().map(|after| ("after", after.as_str())).collect::<Vec<_>>();
+        let query = after
+            .iter()
+            .map(|after| ("after", after.as_str()))
+            .collect::<Vec<_>>();
         let page: MetaPage = client.get_json("/api/v1/meta/all", &query).await?;
         each(page.records)?;
         match page.next {
@@ -68,7 +71,11 @@ async fn json_lines(client: &Client) -> Result<(), Failure> {
 async fn table(client: &Client) -> Result<(), Failure> {
     let mut properties = BTreeSet::new();
     let names = |records: Vec<MetaRecord>| {
-        properties.extend(records.into_iter().flat_map(|record| record.properties.into_keys()));
+        properties.extend(
+            records
+                .into_iter()
+                .flat_map(|record| record.properties.into_keys()),
+        );
         Ok(())
     };
     pages(client, names).await?;
@@ -77,8 +84,13 @@ async fn table(client: &Client) -> Result<(), Failure> {
     let lines = |records: Vec<MetaRecord>| {
         let mut out = Vec::new();
         for mut record in records {
-            let (author, time) = (record.author.take().unwrap_or_default(), record.time.take().unwrap_or_default());
-            let (cid, record) = record.read().map_err(|error| Failure::new(error.to_string()))?;
+            let (author, time) = (
+                record.author.take().unwrap_or_default(),
+                record.time.take().unwrap_or_default(),
+            );
+            let (cid, record) = record
+                .read()
+                .map_err(|error| Failure::new(error.to_string()))?;
             out.extend(writer.line(&cid, &record, &author, &time));
         }
         output::write(&out)

@@ -56,7 +56,13 @@ enum DecimalMark {
 
 impl ImportArgs {
     fn options(&self) -> Options {
-        let table = match self.file.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
+        let table = match self
+            .file
+            .extension()
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+            .to_str()
+        {
             _ if self.csv => Some(true),
             Some("csv" | "tsv") => Some(true),
             Some("json" | "jsonl" | "ndjson") => Some(false),
@@ -76,10 +82,17 @@ pub async fn run(args: ImportArgs, client: &Client, context: &Context) -> Result
     context.note_stdin(std::slice::from_ref(&args.file));
     let in_file = |why: String| format!("{}: {}", args.file.display(), printable(&why));
     let file = seekable(&args.file).map_err(|error| Failure::new(in_file(error.to_string())))?;
-    let mut import = Import::open(BufReader::new(file), args.options()).map_err(|why| Failure::new(in_file(why)))?;
-    let records = import.by_ref().map(|read| read.map(|(cid, record)| MetaRecord::of(cid, record)).map_err(in_file));
+    let mut import = Import::open(BufReader::new(file), args.options())
+        .map_err(|why| Failure::new(in_file(why)))?;
+    let records = import.by_ref().map(|read| {
+        read.map(|(cid, record)| MetaRecord::of(cid, record))
+            .map_err(in_file)
+    });
     let stored = store(records, client).await;
-    import.notes().iter().for_each(|note| context.note(&format!("note: {}", printable(note))));
+    import
+        .notes()
+        .iter()
+        .for_each(|note| context.note(&format!("note: {}", printable(note))));
     let output = stored?;
     context.show(&output, || format!("{} records imported", output.imported))
 }
@@ -91,8 +104,11 @@ fn seekable(path: &Path) -> io::Result<File> {
         _ if path.is_file() => return File::open(path),
         _ => Box::new(File::open(path)?),
     };
-    let no_copy =
-        |error| io::Error::other(format!("no temporary copy can be made ({error}); set TMPDIR, or name a file"));
+    let no_copy = |error| {
+        io::Error::other(format!(
+            "no temporary copy can be made ({error}); set TMPDIR, or name a file"
+        ))
+    };
     let mut copy = tempfile::tempfile().map_err(no_copy)?;
     io::copy(&mut pipe, &mut copy)?;
     copy.rewind()?;
@@ -100,7 +116,9 @@ fn seekable(path: &Path) -> io::Result<File> {
 }
 
 async fn send(client: &Client, records: Vec<MetaRecord>) -> Result<MetaImported, ClientError> {
-    client.post_json("/api/v1/meta/import", &MetaRecords { records }).await
+    client
+        .post_json("/api/v1/meta/import", &MetaRecords { records })
+        .await
 }
 
 /// Stores the records before the first error, in requests that fit and may overtake each other.
@@ -117,7 +135,11 @@ pub async fn store(
             size = 0;
         }
         if sent.len() == PARALLEL {
-            total += sent.next().await.transpose()?.map_or(0, |part| part.imported);
+            total += sent
+                .next()
+                .await
+                .transpose()?
+                .map_or(0, |part| part.imported);
         }
         size += bytes;
         waiting.push(record);
@@ -129,7 +151,9 @@ pub async fn store(
         total += stored?.imported;
     }
     match wrong {
-        Some(why) => Err(Failure::new(format!("{why}; the {total} records before it are imported"))),
+        Some(why) => Err(Failure::new(format!(
+            "{why}; the {total} records before it are imported"
+        ))),
         None => Ok(MetaImported { imported: total }),
     }
 }

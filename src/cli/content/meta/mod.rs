@@ -19,7 +19,9 @@ use crate::{
     cli::{Context, Failure, Need, json_help, output::printable::printable, reach},
     http::{
         Client,
-        model::{MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced},
+        model::{
+            MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced,
+        },
     },
 };
 
@@ -111,7 +113,10 @@ Examples:
 }
 
 pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
-    let online = matches!(args.command, MetaCommand::Locations { .. } | MetaCommand::Sync);
+    let online = matches!(
+        args.command,
+        MetaCommand::Locations { .. } | MetaCommand::Sync
+    );
     let node = reach::node(context, if online { Need::Daemon } else { Need::Repo }).await?;
     let done = run_on(args.command, node.client(), context).await;
     node.close().await;
@@ -132,39 +137,73 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             context.show(&output, || lines(&output.records, whole))
         }
         MetaCommand::Rm { cids } => write::rm(cids, client, context).await,
-        MetaCommand::Query { conditions, order, limit, explain } => {
+        MetaCommand::Query {
+            conditions,
+            order,
+            limit,
+            explain,
+        } => {
             let (text, limit) = (conditions.join(" "), limit.to_string());
             let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
             let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
             rebase(&mut output.records, context)?;
-            output.hints.iter().for_each(|hint| context.note(&format!("hint: {}", printable(hint))));
+            output
+                .hints
+                .iter()
+                .for_each(|hint| context.note(&format!("hint: {}", printable(hint))));
             if explain {
-                context.note(&format!("index: {}; {} records compared", output.index, output.compared));
+                context.note(&format!(
+                    "index: {}; {} records compared",
+                    output.index, output.compared
+                ));
             }
             context.show(&output, || {
-                lines(&output.records, if context.common.quiet { |record| record.cid.clone() } else { line })
+                lines(
+                    &output.records,
+                    if context.common.quiet {
+                        |record| record.cid.clone()
+                    } else {
+                        line
+                    },
+                )
             })
         }
         MetaCommand::Stats => {
             let output: MetaStats = client.get_json("/api/v1/meta/stats", &[]).await?;
             context.show(&output, || {
-                format!("{} records, {} removed; digest {}", output.records, output.removed, output.digest)
+                format!(
+                    "{} records, {} removed; digest {}",
+                    output.records, output.removed, output.digest
+                )
             })
         }
         MetaCommand::Locations { cid } => {
-            let output: MetaLocations = client.get_json("/api/v1/meta/locations", &[("arg", &cid)]).await?;
+            let output: MetaLocations = client
+                .get_json("/api/v1/meta/locations", &[("arg", &cid)])
+                .await?;
             if output.locations.is_empty() {
-                return Err(Failure::new(format!("no node is known that has a copy of {cid}")));
+                return Err(Failure::new(format!(
+                    "no node is known that has a copy of {cid}"
+                )));
             }
-            let lines = || output.locations.iter().map(|at| format!("{} ({})", printable(&at.peer), at.source));
+            let lines = || {
+                output
+                    .locations
+                    .iter()
+                    .map(|at| format!("{} ({})", printable(&at.peer), at.source))
+            };
             context.show(&output, || lines().collect::<Vec<_>>().join("\n"))
         }
         MetaCommand::Sync => {
             // The reply arrives only when all records have.
             let client = client.clone().with_timeout(context.timeout_or(None));
             let output: MetaSynced = client.post_json("/api/v1/meta/sync", &json!({})).await?;
-            context
-                .show(&output, || format!("{} new records, by comparing with {} members", output.new, output.members))
+            context.show(&output, || {
+                format!(
+                    "{} new records, by comparing with {} members",
+                    output.new, output.members
+                )
+            })
         }
         MetaCommand::Export(args) => export::run(args, client).await,
         MetaCommand::Import(args) => import::run(args, client, context).await,

@@ -47,7 +47,8 @@ fn physical(value: &Property) -> Physical {
 }
 
 pub async fn export(client: &Client) -> Result<(), Failure> {
-    let failed = |error: ParquetError| Failure::new(format!("the Parquet file cannot be written: {error}"));
+    let failed =
+        |error: ParquetError| Failure::new(format!("the Parquet file cannot be written: {error}"));
     let mut properties = Properties::new();
     let types = |records: Vec<MetaRecord>| {
         for (name, value) in records.into_iter().flat_map(|record| record.properties) {
@@ -76,11 +77,18 @@ fn begin(properties: &Properties) -> Result<SerializedFileWriter<Vec<u8>>, Parqu
     let mut fields = parse_message_type(SCHEMA)?.get_fields().to_vec();
     for (name, physical) in properties {
         let name = column_name(name);
-        let meaning = if *physical == Physical::BYTE_ARRAY { ConvertedType::UTF8 } else { ConvertedType::NONE };
-        let field = Type::primitive_type_builder(&name, *physical).with_repetition(Repetition::OPTIONAL);
+        let meaning = if *physical == Physical::BYTE_ARRAY {
+            ConvertedType::UTF8
+        } else {
+            ConvertedType::NONE
+        };
+        let field =
+            Type::primitive_type_builder(&name, *physical).with_repetition(Repetition::OPTIONAL);
         fields.push(Arc::new(field.with_converted_type(meaning).build()?));
     }
-    let schema = Type::group_type_builder("records").with_fields(fields).build()?;
+    let schema = Type::group_type_builder("records")
+        .with_fields(fields)
+        .build()?;
     SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::default())
 }
 
@@ -96,7 +104,10 @@ fn write_group(
     if records.is_empty() {
         return Ok(());
     }
-    let mut group = Group { writer: file.next_row_group()?, records };
+    let mut group = Group {
+        writer: file.next_row_group()?,
+        records,
+    };
     group.column::<ByteArrayType>(&|record| texts([&record.cid]))?;
     group.column::<ByteArrayType>(&|record| texts(&record.name))?;
     group.column::<ByteArrayType>(&|record| texts(&record.title))?;
@@ -113,8 +124,12 @@ fn write_group(
     for (name, physical) in properties {
         let text = |record: &MetaRecord| record.properties.get(name).map(Property::to_string);
         match physical {
-            Physical::BOOLEAN => group.column::<BoolType>(&|r| text(r).iter().flat_map(|t| t.parse()).collect()),
-            Physical::INT64 => group.column::<Int64Type>(&|r| text(r).iter().flat_map(|t| t.parse()).collect()),
+            Physical::BOOLEAN => {
+                group.column::<BoolType>(&|r| text(r).iter().flat_map(|t| t.parse()).collect())
+            }
+            Physical::INT64 => {
+                group.column::<Int64Type>(&|r| text(r).iter().flat_map(|t| t.parse()).collect())
+            }
             _ => group.column::<ByteArrayType>(&|record| texts(&text(record))),
         }?;
     }
@@ -128,7 +143,10 @@ struct Group<'a> {
 
 impl Group<'_> {
     /// Writes the next column. A cell without values is null, or an empty list.
-    fn column<T: DataType>(&mut self, cell: &dyn Fn(&MetaRecord) -> Vec<T::T>) -> Result<(), ParquetError> {
+    fn column<T: DataType>(
+        &mut self,
+        cell: &dyn Fn(&MetaRecord) -> Vec<T::T>,
+    ) -> Result<(), ParquetError> {
         let (mut values, mut defined, mut repeated) = (Vec::new(), Vec::new(), Vec::new());
         for cell in self.records.iter().map(cell) {
             for position in 0..cell.len().max(1) {
@@ -137,8 +155,13 @@ impl Group<'_> {
             }
             values.extend(cell);
         }
-        let mut column = self.writer.next_column()?.expect("the schema has every column that is written");
-        column.typed::<T>().write_batch(&values, Some(&defined), Some(&repeated))?;
+        let mut column = self
+            .writer
+            .next_column()?
+            .expect("the schema has every column that is written");
+        column
+            .typed::<T>()
+            .write_batch(&values, Some(&defined), Some(&repeated))?;
         column.close()
     }
 }

@@ -10,8 +10,9 @@ use crate::{
 
 /// Converts the CIDs of records to the multibase of `--cid-base`.
 pub fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failure> {
-    let mut cids =
-        records.iter_mut().flat_map(|record| std::iter::once(&mut record.cid).chain(&mut record.derived_from));
+    let mut cids = records
+        .iter_mut()
+        .flat_map(|record| std::iter::once(&mut record.cid).chain(&mut record.derived_from));
     cids.try_for_each(|cid| context.rebase(cid))
 }
 
@@ -22,7 +23,12 @@ pub fn line(record: &MetaRecord) -> String {
         out.push_str(&format!("  {text}"));
     }
     let size = record.size.map(bytes);
-    let about: Vec<_> = record.media_type.iter().chain(&size).map(String::as_str).collect();
+    let about: Vec<_> = record
+        .media_type
+        .iter()
+        .chain(&size)
+        .map(String::as_str)
+        .collect();
     if !about.is_empty() {
         out.push_str(&format!("  ({})", about.join(", ")));
     }
@@ -36,19 +42,36 @@ pub fn line(record: &MetaRecord) -> String {
 /// A record with everything in it.
 pub fn whole(record: &MetaRecord) -> String {
     let mut out = line(record);
-    let properties: Vec<_> = record.properties.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let said = record.author.iter().zip(&record.time).map(|(author, time)| format!("{author} at {time}"));
+    let properties: Vec<_> = record
+        .properties
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    let said = record
+        .author
+        .iter()
+        .zip(&record.time)
+        .map(|(author, time)| format!("{author} at {time}"));
     let said: Vec<_> = said.collect();
     for (name, text) in [
         ("", record.description.clone().unwrap_or_default()),
         ("", properties.join(", ")),
         ("created by ", record.creator.clone().unwrap_or_default()),
         ("made from ", record.derived_from.join(", ")),
-        ("copies at ", Vec::from_iter(record.locations.iter().map(String::as_str)).join(", ")),
+        (
+            "copies at ",
+            Vec::from_iter(record.locations.iter().map(String::as_str)).join(", "),
+        ),
         ("said by ", said.join("")),
     ] {
         if !text.is_empty() {
-            out.push_str(&format!("\n  {name}{}", text.lines().map(printable).collect::<Vec<_>>().join("\n    ")));
+            out.push_str(&format!(
+                "\n  {name}{}",
+                text.lines()
+                    .map(printable)
+                    .collect::<Vec<_>>()
+                    .join("\n    ")
+            ));
         }
     }
     out

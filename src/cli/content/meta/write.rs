@@ -68,8 +68,19 @@ fn property(text: &str) -> Result<(String, Property), String> {
 }
 
 pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<(), Failure> {
-    let PutArgs { cid, name, title, description, creator, media_type, size, tags, derived_from, locations, properties } =
-        args;
+    let PutArgs {
+        cid,
+        name,
+        title,
+        description,
+        creator,
+        media_type,
+        size,
+        tags,
+        derived_from,
+        locations,
+        properties,
+    } = args;
     let (tags, properties) = (tags.into_iter().collect(), properties.into_iter().collect());
     let (author, time) = (None, None);
     let record = MetaRecord {
@@ -87,7 +98,14 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
         author,
         time,
     };
-    let mut stored: MetaRecords = client.post_json("/api/v1/meta", &MetaRecords { records: vec![record] }).await?;
+    let mut stored: MetaRecords = client
+        .post_json(
+            "/api/v1/meta",
+            &MetaRecords {
+                records: vec![record],
+            },
+        )
+        .await?;
     rebase(&mut stored.records, context)?;
     let output = stored.records.pop().unwrap_or_default();
     context.show(&output, || whole(&output))
@@ -96,11 +114,29 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
 /// Adds the name, title, size and tags of each record to this node's record about its CID.
 pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
     let (me, mut records) = (Some(client.id().await?.id), Vec::new());
-    for MetaRecord { cid, name, title, size, tags, .. } in additions {
+    for MetaRecord {
+        cid,
+        name,
+        title,
+        size,
+        tags,
+        ..
+    } in additions
+    {
         let known: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
-        let mut own = known.records.into_iter().find(|record| record.author == me).unwrap_or_default();
+        let mut own = known
+            .records
+            .into_iter()
+            .find(|record| record.author == me)
+            .unwrap_or_default();
         own.tags.extend(tags);
-        records.push(MetaRecord { cid, name: own.name.or(name), title: title.or(own.title), size, ..own });
+        records.push(MetaRecord {
+            cid,
+            name: own.name.or(name),
+            title: title.or(own.title),
+            size,
+            ..own
+        });
     }
     store(records.into_iter().map(Ok), client).await.map(drop)
 }
@@ -108,17 +144,34 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
 pub async fn rm(cids: Vec<String>, client: &Client, context: &Context) -> Result<(), Failure> {
     remove(client, &cids).await?;
     let output = RemoveOutput { removed: cids };
-    context.show(&output, || output.removed.iter().map(|cid| format!("removed {cid}")).collect::<Vec<_>>().join("\n"))
+    context.show(&output, || {
+        output
+            .removed
+            .iter()
+            .map(|cid| format!("removed {cid}"))
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 /// Removes this node's records, in requests that fit. Each request removes all of its records or none.
 async fn remove(client: &Client, cids: &[String]) -> Result<(), Failure> {
-    let longest = cids.iter().map(|cid| cid.len() + "\"\",".len()).max().unwrap_or(1);
+    let longest = cids
+        .iter()
+        .map(|cid| cid.len() + "\"\",".len())
+        .max()
+        .unwrap_or(1);
     let at_once = (REQUEST_BYTES / longest).max(1);
     for (number, part) in cids.chunks(at_once).enumerate() {
-        match client.post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part})).await {
+        match client
+            .post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part}))
+            .await
+        {
             Err(error) if number > 0 => {
-                return Err(Failure::new(format!("{error}; the first {} records are removed", number * at_once)));
+                return Err(Failure::new(format!(
+                    "{error}; the first {} records are removed",
+                    number * at_once
+                )));
             }
             removed => drop(removed?),
         }

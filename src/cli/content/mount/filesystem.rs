@@ -14,8 +14,9 @@ use std::{
 
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags,
-    ReplyAttr, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, Request, RequestId,
+    Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
+    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, Request, RequestId,
 };
 use futures::FutureExt;
 use tokio::runtime::Handle;
@@ -70,47 +71,87 @@ impl Shared {
         lock(&self.inodes).get(number)
     }
 
-    async fn find(self: Arc<Self>, parent: INodeNo, name: String) -> Result<(Arc<Inode>, Option<EntryReply>), Errno> {
+    async fn find(
+        self: Arc<Self>,
+        parent: INodeNo,
+        name: String,
+    ) -> Result<(Arc<Inode>, Option<EntryReply>), Errno> {
         let parent = self.inode(parent)?;
         let entry = match parent.only_entry.as_deref() {
             Some(entry) => (entry.name == name).then(|| entry.clone()),
-            None => self.remote.entries(&parent.address, EntrySelection::Name(name)).await?.pop(),
+            None => self
+                .remote
+                .entries(&parent.address, EntrySelection::Name(name))
+                .await?
+                .pop(),
         };
         Ok((parent, entry))
     }
 
-    async fn list(self: Arc<Self>, folder: INodeNo, handle: u64) -> Result<(Arc<Inode>, Listing), Errno> {
+    async fn list(
+        self: Arc<Self>,
+        folder: INodeNo,
+        handle: u64,
+    ) -> Result<(Arc<Inode>, Listing), Errno> {
         let folder = self.inode(folder)?;
         let known = lock(&self.listings).get(&handle).cloned();
         let listing = match (known, folder.only_entry.as_deref()) {
             (Some(listing), _) => listing,
             (None, Some(entry)) => Arc::new(vec![entry.clone()]),
-            (None, None) => Arc::new(self.remote.entries(&folder.address, EntrySelection::All).await?),
+            (None, None) => Arc::new(
+                self.remote
+                    .entries(&folder.address, EntrySelection::All)
+                    .await?,
+            ),
         };
 
         lock(&self.listings).insert(handle, listing.clone());
         Ok((folder, listing))
     }
 
-    async fn read(self: Arc<Self>, file: INodeNo, handle: u64, offset: u64, size: u32) -> Result<Vec<Bytes>, Errno> {
+    async fn read(
+        self: Arc<Self>,
+        file: INodeNo,
+        handle: u64,
+        offset: u64,
+        size: u32,
+    ) -> Result<Vec<Bytes>, Errno> {
         let file = self.inode(file)?;
         let end = offset.saturating_add(size.into()).min(file.node.size);
         self.reader.read(handle, &file, offset..end).await
     }
 
     /// Replies with the entries from `offset` on, as many as fit. `.` and `..` come first.
-    fn fill(&self, mut reply: ReplyDirectoryPlus, folder: &Inode, listing: &[EntryReply], offset: u64) {
+    fn fill(
+        &self,
+        mut reply: ReplyDirectoryPlus,
+        folder: &Inode,
+        listing: &[EntryReply],
+        offset: u64,
+    ) {
         let mut inodes = lock(&self.inodes);
         for position in offset..listing.len() as u64 + 2 {
             let entry = position.checked_sub(2).map(|at| &listing[at as usize]);
             let (name, attributes) = match entry {
                 Some(entry) => (unescape(&entry.name), inodes.remember(folder, entry)),
-                None if position == 0 => (b".".to_vec(), inodes.attributes(folder.number, &folder.node)),
-                None => (b"..".to_vec(), inodes.attributes(folder.parent, &folder.node)),
+                None if position == 0 => (
+                    b".".to_vec(),
+                    inodes.attributes(folder.number, &folder.node),
+                ),
+                None => (
+                    b"..".to_vec(),
+                    inodes.attributes(folder.parent, &folder.node),
+                ),
             };
 
-            let is_full =
-                reply.add(attributes.ino, position + 1, OsStr::from_bytes(&name), &TTL, &attributes, Generation(0));
+            let is_full = reply.add(
+                attributes.ino,
+                position + 1,
+                OsStr::from_bytes(&name),
+                &TTL,
+                &attributes,
+                Generation(0),
+            );
             if is_full {
                 inodes.forget(attributes.ino, entry.is_some().into());
                 // An empty reply would end the listing.
@@ -134,7 +175,13 @@ impl Mounted {
             listings: Mutex::default(),
             waiting: Mutex::default(),
         };
-        Mounted { shared: Arc::new(shared), runtime: Handle::current(), tasks, next_handle: AtomicU64::new(1), bytes }
+        Mounted {
+            shared: Arc::new(shared),
+            runtime: Handle::current(),
+            tasks,
+            next_handle: AtomicU64::new(1),
+            bytes,
+        }
     }
 
     fn new_handle(&self) -> FileHandle {
@@ -160,7 +207,10 @@ impl Mounted {
         lock(&shared.waiting).insert(id, (request.pid(), interrupt.clone()));
 
         self.tasks.spawn("request", async move {
-            let result = interrupt.run_until_cancelled(work).await.unwrap_or(Err(Errno::EINTR));
+            let result = interrupt
+                .run_until_cancelled(work)
+                .await
+                .unwrap_or(Err(Errno::EINTR));
             lock(&shared.waiting).remove(&id);
             reply(&shared, result);
         });
@@ -181,21 +231,27 @@ impl Filesystem for Mounted {
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         let waiting = lock(&self.shared.waiting).get(&id).cloned();
         // After `EAGAIN`, fuser asks again.
-        let (_, interrupt) = waiting.filter(|(thread, _)| platform::is_told_to_end(*thread)).ok_or(Errno::EAGAIN)?;
+        let (_, interrupt) = waiting
+            .filter(|(thread, _)| platform::is_told_to_end(*thread))
+            .ok_or(Errno::EAGAIN)?;
         interrupt.cancel();
         Ok(())
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.answer(request, self.shared.clone().find(parent, escape(name.as_bytes())), move |shared, found| {
-            let attributes = match found {
-                Ok((parent, Some(entry))) => lock(&shared.inodes).remember(&parent, &entry),
-                // With the number 0, the kernel remembers that the name is absent.
-                Ok((parent, None)) => lock(&shared.inodes).attributes(0, &parent.node),
-                Err(error) => return reply.error(error),
-            };
-            reply.entry(&TTL, &attributes, Generation(0));
-        });
+        self.answer(
+            request,
+            self.shared.clone().find(parent, escape(name.as_bytes())),
+            move |shared, found| {
+                let attributes = match found {
+                    Ok((parent, Some(entry))) => lock(&shared.inodes).remember(&parent, &entry),
+                    // With the number 0, the kernel remembers that the name is absent.
+                    Ok((parent, None)) => lock(&shared.inodes).attributes(0, &parent.node),
+                    Err(error) => return reply.error(error),
+                };
+                reply.entry(&TTL, &attributes, Generation(0));
+            },
+        );
     }
 
     fn forget(&self, _: &Request, number: INodeNo, count: u64) {
@@ -204,7 +260,10 @@ impl Filesystem for Mounted {
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.shared.inode(number) {
-            Ok(inode) => reply.attr(&TTL, &lock(&self.shared.inodes).attributes(inode.number, &inode.node)),
+            Ok(inode) => reply.attr(
+                &TTL,
+                &lock(&self.shared.inodes).attributes(inode.number, &inode.node),
+            ),
             Err(error) => reply.error(error),
         }
     }
@@ -217,7 +276,10 @@ impl Filesystem for Mounted {
     }
 
     fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
-        reply.opened(self.new_handle(), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH);
+        reply.opened(
+            self.new_handle(),
+            FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH,
+        );
     }
 
     fn read(
@@ -231,11 +293,17 @@ impl Filesystem for Mounted {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.answer(request, self.shared.clone().read(file, handle.0, offset, size), move |_, read| match read {
-            Ok(pieces) if pieces.len() > MAX_PIECES => reply.data(&pieces.concat()),
-            Ok(pieces) => reply.data_vectored(&Vec::from_iter(pieces.iter().map(|piece| IoSlice::new(piece)))),
-            Err(error) => reply.error(error),
-        });
+        self.answer(
+            request,
+            self.shared.clone().read(file, handle.0, offset, size),
+            move |_, read| match read {
+                Ok(pieces) if pieces.len() > MAX_PIECES => reply.data(&pieces.concat()),
+                Ok(pieces) => reply.data_vectored(&Vec::from_iter(
+                    pieces.iter().map(|piece| IoSlice::new(piece)),
+                )),
+                Err(error) => reply.error(error),
+            },
+        );
     }
 
     fn release(
@@ -253,7 +321,10 @@ impl Filesystem for Mounted {
     }
 
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        reply.opened(self.new_handle(), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_CACHE_DIR);
+        reply.opened(
+            self.new_handle(),
+            FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_CACHE_DIR,
+        );
     }
 
     fn readdirplus(
@@ -264,18 +335,38 @@ impl Filesystem for Mounted {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.answer(request, self.shared.clone().list(folder, handle.0), move |shared, listed| match listed {
-            Ok((folder, listing)) => shared.fill(reply, &folder, &listing, offset),
-            Err(error) => reply.error(error),
-        });
+        self.answer(
+            request,
+            self.shared.clone().list(folder, handle.0),
+            move |shared, listed| match listed {
+                Ok((folder, listing)) => shared.fill(reply, &folder, &listing, offset),
+                Err(error) => reply.error(error),
+            },
+        );
     }
 
-    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+    fn releasedir(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        reply: ReplyEmpty,
+    ) {
         lock(&self.shared.listings).remove(&handle.0);
         reply.ok();
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        reply.statfs(self.bytes.div_ceil(BLOCK_BYTES.into()), 0, 0, 0, 0, BLOCK_BYTES, MAX_NAME_BYTES, BLOCK_BYTES);
+        reply.statfs(
+            self.bytes.div_ceil(BLOCK_BYTES.into()),
+            0,
+            0,
+            0,
+            0,
+            BLOCK_BYTES,
+            MAX_NAME_BYTES,
+            BLOCK_BYTES,
+        );
     }
 }

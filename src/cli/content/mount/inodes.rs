@@ -43,11 +43,25 @@ impl Inodes {
         let mut only_entry = None;
         if node.kind != EntryType::Directory {
             let name = escape(address.rsplit('/').next().unwrap_or_default().as_bytes());
-            only_entry = Some(Box::new(EntryReply { name, ..node.clone() }));
-            node = EntryReply { kind: EntryType::Directory, size: 0, mode: None, ..node };
+            only_entry = Some(Box::new(EntryReply {
+                name,
+                ..node.clone()
+            }));
+            node = EntryReply {
+                kind: EntryType::Directory,
+                size: 0,
+                mode: None,
+                ..node
+            };
         }
 
-        let root = Inode { number: ROOT, parent: ROOT, address, node, only_entry };
+        let root = Inode {
+            number: ROOT,
+            parent: ROOT,
+            address,
+            node,
+            only_entry,
+        };
         Inodes {
             known: HashMap::from([(ROOT, (Arc::new(root), u64::MAX))]),
             mounted_at: UNIX_EPOCH + Duration::from_millis(time::unix_ms()),
@@ -57,7 +71,10 @@ impl Inodes {
     }
 
     pub fn get(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
-        self.known.get(&number.0).map(|(inode, _)| inode.clone()).ok_or(Errno::ESTALE)
+        self.known
+            .get(&number.0)
+            .map(|(inode, _)| inode.clone())
+            .ok_or(Errno::ESTALE)
     }
 
     /// Counts a reference to an entry. Its number is a hash of its path, so it is the same after it was forgotten.
@@ -79,14 +96,25 @@ impl Inodes {
                 Some(_) => parent.address.clone(),
                 None => node.address(&parent.address, &unescape(&node.name)),
             };
-            (Arc::new(Inode { number, parent: parent.number, address, node: node.clone(), only_entry: None }), 0)
+            (
+                Arc::new(Inode {
+                    number,
+                    parent: parent.number,
+                    address,
+                    node: node.clone(),
+                    only_entry: None,
+                }),
+                0,
+            )
         });
         *references += 1;
         self.attributes(number, node)
     }
 
     pub fn forget(&mut self, number: INodeNo, count: u64) {
-        let Some((_, references)) = self.known.get_mut(&number.0) else { return };
+        let Some((_, references)) = self.known.get_mut(&number.0) else {
+            return;
+        };
         *references = references.saturating_sub(count);
         if *references == 0 {
             self.known.remove(&number.0);
@@ -95,11 +123,16 @@ impl Inodes {
 
     /// With the modes that `get` would write.
     pub fn attributes(&self, number: u64, node: &EntryReply) -> FileAttr {
-        let recorded = node.mode.filter(|mode| mode & 0o7777 != 0).map(|mode| (mode & 0o777) as u16);
+        let recorded = node
+            .mode
+            .filter(|mode| mode & 0o7777 != 0)
+            .map(|mode| (mode & 0o777) as u16);
         let (kind, perm) = match node.kind {
             EntryType::Directory => (FileType::Directory, recorded.unwrap_or(0o755)),
             EntryType::Symlink => (FileType::Symlink, 0o777),
-            EntryType::File | EntryType::Unknown => (FileType::RegularFile, recorded.unwrap_or(0o644)),
+            EntryType::File | EntryType::Unknown => {
+                (FileType::RegularFile, recorded.unwrap_or(0o644))
+            }
         };
         let time = node.mtime.and_then(system_time).unwrap_or(self.mounted_at);
 
@@ -126,6 +159,10 @@ impl Inodes {
 
 fn system_time((seconds, nanos): (i64, u32)) -> Option<SystemTime> {
     let distance = Duration::from_secs(seconds.unsigned_abs());
-    let whole = if seconds < 0 { UNIX_EPOCH.checked_sub(distance) } else { UNIX_EPOCH.checked_add(distance) };
+    let whole = if seconds < 0 {
+        UNIX_EPOCH.checked_sub(distance)
+    } else {
+        UNIX_EPOCH.checked_add(distance)
+    };
     whole?.checked_add(Duration::from_nanos(nanos.into()))
 }

@@ -22,12 +22,14 @@ pub use session::run;
 
 /// Runs until Ctrl-C, or until the folder is unmounted.
 #[derive(Args, Debug)]
-#[command(after_help = "The reference is resolved once. Data is fetched as it is read; what does not arrive within
+#[command(
+    after_help = "The reference is resolved once. Data is fetched as it is read; what does not arrive within
 --timeout (60 s) is an I/O error. It needs Linux and a daemon, here or at --api-url.
 
 Examples:
   ipfs-kit mount dataset:pets@1 pets
-  ipfs-kit mount CID2 data --timeout 10s")]
+  ipfs-kit mount CID2 data --timeout 10s"
+)]
 pub struct MountArgs {
     /// A CID, a path, /ipns/NAME, dataset:NAME@VERSION or model:NAME@VERSION
     reference: String,
@@ -36,7 +38,10 @@ pub struct MountArgs {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub async fn run(args: MountArgs, _context: &crate::cli::Context) -> Result<(), crate::cli::Failure> {
+pub async fn run(
+    args: MountArgs,
+    _context: &crate::cli::Context,
+) -> Result<(), crate::cli::Failure> {
     Err(crate::cli::Failure::new(format!(
         "`mount` needs Linux; write {} to {} with `get`, `dataset pull` or `model pull`",
         args.reference,

@@ -61,22 +61,37 @@ impl Segment {
             return false;
         }
         let arrived = self.arrived.borrow();
-        offset < arrived.end || arrived.failed_at.is_none_or(|at| offset == arrived.end && at.elapsed() < FAILURE_TIME)
+        offset < arrived.end
+            || arrived
+                .failed_at
+                .is_none_or(|at| offset == arrived.end && at.elapsed() < FAILURE_TIME)
     }
 }
 
 impl Reader {
     pub fn new(remote: Remote, tasks: Tasks) -> Reader {
-        Reader { remote, tasks, segments: Mutex::default() }
+        Reader {
+            remote,
+            tasks,
+            segments: Mutex::default(),
+        }
     }
 
     /// All bytes of a range within the file that is open as `handle`.
-    pub async fn read(&self, handle: u64, file: &Inode, mut range: Range<u64>) -> Result<Vec<Bytes>, Errno> {
+    pub async fn read(
+        &self,
+        handle: u64,
+        file: &Inode,
+        mut range: Range<u64>,
+    ) -> Result<Vec<Bytes>, Errno> {
         let mut pieces = Vec::new();
         while !range.is_empty() {
             let mut segment = self.segment(handle, file, &range);
             let end = range.end.min(segment.range.end);
-            let arrived = segment.arrived.wait_for(|arrived| arrived.end >= end || arrived.failed_at.is_some()).await;
+            let arrived = segment
+                .arrived
+                .wait_for(|arrived| arrived.end >= end || arrived.failed_at.is_some())
+                .await;
             let arrived = arrived.map_err(|_| Errno::EIO)?;
 
             if arrived.end < range.start {
@@ -86,8 +101,14 @@ impl Reader {
                 return Err(Errno::EIO);
             }
 
-            let first = arrived.pieces.partition_point(|(offset, _)| *offset <= range.start) - 1;
-            for (offset, piece) in arrived.pieces[first..].iter().take_while(|(offset, _)| *offset < end) {
+            let first = arrived
+                .pieces
+                .partition_point(|(offset, _)| *offset <= range.start)
+                - 1;
+            for (offset, piece) in arrived.pieces[first..]
+                .iter()
+                .take_while(|(offset, _)| *offset < end)
+            {
                 let from = range.start.saturating_sub(*offset) as usize;
                 pieces.push(piece.slice(from..piece.len().min((end - offset) as usize)));
             }
@@ -107,7 +128,9 @@ impl Reader {
     /// Finds or starts the segment with the first byte of `wanted`, and the one after it.
     fn segment(&self, handle: u64, file: &Inode, wanted: &Range<u64>) -> Segment {
         let mut segments = self.segments();
-        let passed = segments.iter().position(|segment| segment.handle == handle && segment.range.end == wanted.start);
+        let passed = segments
+            .iter()
+            .position(|segment| segment.handle == handle && segment.range.end == wanted.start);
         let passed = passed.map(|at| segments.swap_remove(at).bytes());
 
         let current = match touch(&mut segments, handle, wanted.start) {
@@ -115,15 +138,30 @@ impl Reader {
             None => {
                 let grown = passed.map_or(0, |bytes| next_bytes(&mut segments, bytes));
                 let end = wanted.end.max(wanted.start.saturating_add(grown));
-                self.start(&mut segments, handle, file, wanted.start..end, passed.is_some())
+                self.start(
+                    &mut segments,
+                    handle,
+                    file,
+                    wanted.start..end,
+                    passed.is_some(),
+                )
             }
         };
 
         let next = current.range.end;
-        if current.is_sequential && next < file.node.size && touch(&mut segments, handle, next).is_none() {
+        if current.is_sequential
+            && next < file.node.size
+            && touch(&mut segments, handle, next).is_none()
+        {
             let bytes = next_bytes(&mut segments, current.bytes());
             if bytes >= wanted.end - wanted.start {
-                self.start(&mut segments, handle, file, next..next.saturating_add(bytes), true);
+                self.start(
+                    &mut segments,
+                    handle,
+                    file,
+                    next..next.saturating_add(bytes),
+                    true,
+                );
             }
         }
         current
@@ -138,10 +176,28 @@ impl Reader {
         is_sequential: bool,
     ) -> Segment {
         range.end = range.end.min(file.node.size);
-        let (sender, arrived) = watch::channel(Arrived { pieces: Vec::new(), end: range.start, failed_at: None });
-        let downloading = download(self.remote.clone(), file.address.clone(), range.clone(), sender);
-        let _download = Arc::new(AbortOnDropHandle::new(self.tasks.spawn("segment", downloading)));
-        let segment = Segment { handle, range, is_sequential, used_at: time::now(), arrived, _download };
+        let (sender, arrived) = watch::channel(Arrived {
+            pieces: Vec::new(),
+            end: range.start,
+            failed_at: None,
+        });
+        let downloading = download(
+            self.remote.clone(),
+            file.address.clone(),
+            range.clone(),
+            sender,
+        );
+        let _download = Arc::new(AbortOnDropHandle::new(
+            self.tasks.spawn("segment", downloading),
+        ));
+        let segment = Segment {
+            handle,
+            range,
+            is_sequential,
+            used_at: time::now(),
+            arrived,
+            _download,
+        };
 
         segments.sort_by_key(|segment| segment.used_at);
         segments.push(segment.clone());
@@ -152,7 +208,12 @@ impl Reader {
     }
 }
 
-async fn download(remote: Remote, address: String, range: Range<u64>, sender: watch::Sender<Arrived>) {
+async fn download(
+    remote: Remote,
+    address: String,
+    range: Range<u64>,
+    sender: watch::Sender<Arrived>,
+) {
     let take = |piece: Bytes| {
         sender.send_modify(|arrived| {
             let offset = arrived.end;
@@ -168,7 +229,9 @@ async fn download(remote: Remote, address: String, range: Range<u64>, sender: wa
 
 /// The segment that answers for an offset, marked as used.
 fn touch(segments: &mut [Segment], handle: u64, offset: u64) -> Option<Segment> {
-    let segment = segments.iter_mut().find(|segment| segment.answers(handle, offset))?;
+    let segment = segments
+        .iter_mut()
+        .find(|segment| segment.answers(handle, offset))?;
     segment.used_at = time::now();
     Some(segment.clone())
 }
@@ -179,7 +242,9 @@ fn next_bytes(segments: &mut Vec<Segment>, previous: u64) -> u64 {
     if total_bytes(segments) > MAX_BYTES / 2 {
         segments.retain(|segment| segment.used_at.elapsed() < IDLE_TIME);
     }
-    (previous * GROWTH).min(MAX_SEGMENT_BYTES).min((MAX_BYTES - total_bytes(segments)) / 4)
+    (previous * GROWTH)
+        .min(MAX_SEGMENT_BYTES)
+        .min((MAX_BYTES - total_bytes(segments)) / 4)
 }
 
 fn total_bytes(segments: &[Segment]) -> u64 {

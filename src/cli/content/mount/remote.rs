@@ -26,7 +26,11 @@ pub struct Remote {
 }
 
 impl Remote {
-    pub async fn entries(&self, address: &str, select: EntrySelection) -> Result<Vec<EntryReply>, Errno> {
+    pub async fn entries(
+        &self,
+        address: &str,
+        select: EntrySelection,
+    ) -> Result<Vec<EntryReply>, Errno> {
         let began = time::now();
         loop {
             match self.client.entries(address, select.clone()).await {
@@ -37,11 +41,19 @@ impl Remote {
     }
 
     /// Passes on exactly this range of a file, or fails.
-    pub async fn read(&self, address: &str, mut range: Range<u64>, mut take: impl FnMut(Bytes)) -> Result<(), Errno> {
+    pub async fn read(
+        &self,
+        address: &str,
+        mut range: Range<u64>,
+        mut take: impl FnMut(Bytes),
+    ) -> Result<(), Errno> {
         let mut last_progress = time::now();
         while !range.is_empty() {
             let attempt = async {
-                let mut reply = self.client.cat(address, range.start, Some(range.end - range.start)).await?;
+                let mut reply = self
+                    .client
+                    .cat(address, range.start, Some(range.end - range.start))
+                    .await?;
                 while let Some(mut piece) = reply.next().await? {
                     piece.truncate((range.end - range.start) as usize);
                     range.start += piece.len() as u64;
@@ -51,7 +63,9 @@ impl Remote {
 
                 match range.is_empty() {
                     true => Ok(()),
-                    false => Err(ClientError::Broken { reason: "the file ended early".into() }),
+                    false => Err(ClientError::Broken {
+                        reason: "the file ended early".into(),
+                    }),
                 }
             };
 
@@ -63,7 +77,12 @@ impl Remote {
     }
 
     /// Logs the error when it gives up: the reading program learns only that there was one.
-    async fn wait_for_retry(&self, address: &str, error: ClientError, since: Instant) -> Result<(), Errno> {
+    async fn wait_for_retry(
+        &self,
+        address: &str,
+        error: ClientError,
+        since: Instant,
+    ) -> Result<(), Errno> {
         let patience = match error.kind() {
             Kind::Offline | Kind::Busy => self.timeout,
             // An error within a stream has no kind. A stopping daemon sends it at once, a missing block after the timeout.

@@ -7,7 +7,9 @@ use fuser::{Config, MountOption, Session};
 use super::{MountArgs, filesystem::Mounted, inodes::Inodes, remote::Remote};
 use crate::{
     base::spawn_blocking,
-    cli::{Context, Failure, Need, content::registry::warn, node::daemon::Stop, reach, upload::failure},
+    cli::{
+        Context, Failure, Need, content::registry::warn, node::daemon::Stop, reach, upload::failure,
+    },
     http::{Client, rest::entries::unescape},
     names::ContentPath,
     registry::{Collection, Version},
@@ -16,14 +18,21 @@ use crate::{
 pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let MountArgs { reference, dir } = args;
     let timeout = context.timeout();
-    let timeout =
-        timeout.ok_or_else(|| Failure::new("a mount needs a `--timeout` above 0, or its readers could hang"))?;
+    let timeout = timeout.ok_or_else(|| {
+        Failure::new("a mount needs a `--timeout` above 0, or its readers could hang")
+    })?;
 
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client().clone();
-    let root = client.entry(&content_path(&client, &reference, context).await?).await?;
+    let root = client
+        .entry(&content_path(&client, &reference, context).await?)
+        .await?;
     let address = String::from_utf8_lossy(&unescape(&root.name)).into_owned();
-    let bytes = client.stat(&address).await?.cumulative_size.unwrap_or(root.size);
+    let bytes = client
+        .stat(&address)
+        .await?
+        .cumulative_size
+        .unwrap_or(root.size);
     node.close().await;
 
     let cid = root.cid.clone();
@@ -39,14 +48,24 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
 
     prepare(&dir)?;
     let mut stop = Stop::listen()?;
-    let mounted = Mounted::new(Remote { client, timeout }, Inodes::new(address, root), bytes);
+    let mounted = Mounted::new(
+        Remote { client, timeout },
+        Inodes::new(address, root),
+        bytes,
+    );
     let mut session = Session::new(mounted, &dir, &config).map_err(|error| {
-        failure(&dir, format!("cannot mount: {error}; this needs /dev/fuse, and root or the package fuse3"))
+        failure(
+            &dir,
+            format!("cannot mount: {error}; this needs /dev/fuse, and root or the package fuse3"),
+        )
     })?;
 
     let mut unmounter = session.unmount_callable();
     let serving = spawn_blocking(move || session.run());
-    context.note(&format!("mounted {cid} at {}; Ctrl-C unmounts it", dir.display()));
+    context.note(&format!(
+        "mounted {cid} at {}; Ctrl-C unmounts it",
+        dir.display()
+    ));
 
     let ended = tokio::select! {
         ended = serving => ended.unwrap_or_else(|error| Err(io::Error::other(error))),
@@ -55,15 +74,26 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     ended.map_err(|error| failure(&dir, error))
 }
 
-async fn content_path(client: &Client, reference: &str, context: &Context) -> Result<String, Failure> {
-    let Some((kind, name)) = reference.split_once(':').filter(|(kind, _)| Collection::NAMES.contains(kind)) else {
+async fn content_path(
+    client: &Client,
+    reference: &str,
+    context: &Context,
+) -> Result<String, Failure> {
+    let Some((kind, name)) = reference
+        .split_once(':')
+        .filter(|(kind, _)| Collection::NAMES.contains(kind))
+    else {
         return match ContentPath::parse(reference) {
             Ok(_) => Ok(reference.into()),
-            Err(error) => Err(Failure::new(format!("{error}; a version is written dataset:NAME or model:NAME"))),
+            Err(error) => Err(Failure::new(format!(
+                "{error}; a version is written dataset:NAME or model:NAME"
+            ))),
         };
     };
 
-    let version: Version = client.get_json("/api/v1/registry/version", &[("kind", kind), ("arg", name)]).await?;
+    let version: Version = client
+        .get_json("/api/v1/registry/version", &[("kind", kind), ("arg", name)])
+        .await?;
     warn(context, &version.warnings);
     Ok(version.cid)
 }
@@ -75,9 +105,10 @@ fn prepare(dir: &Path) -> Result<(), Failure> {
         Ok(false) => Err(failure(dir, "the folder is not empty; choose another")),
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound => fs::create_dir(dir).map_err(|error| failure(dir, error)),
-            io::ErrorKind::NotConnected => {
-                Err(failure(dir, "a killed mount is left here; remove it with `fusermount3 -u` or `umount`"))
-            }
+            io::ErrorKind::NotConnected => Err(failure(
+                dir,
+                "a killed mount is left here; remove it with `fusermount3 -u` or `umount`",
+            )),
             _ => Err(failure(dir, error)),
         },
     }

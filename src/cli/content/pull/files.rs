@@ -21,9 +21,18 @@ use crate::{
 };
 
 /// Whether a file of the item's size has its bytes. The node is asked only if hashing does not prove it.
-pub async fn has_content(client: &Client, address: &str, item: &Item, file: File) -> Result<bool, Failure> {
+pub async fn has_content(
+    client: &Client,
+    address: &str,
+    item: &Item,
+    file: File,
+) -> Result<bool, Failure> {
     let cid = cid::parse(&item.node.cid)?;
-    let params = if cid.version() == ::cid::Version::V0 { ImportParams::default() } else { ImportParams::v1_2025() };
+    let params = if cid.version() == ::cid::Version::V0 {
+        ImportParams::default()
+    } else {
+        ImportParams::v1_2025()
+    };
     if hash(&file, item.node.size, &params, &item.attributes()).await == Some(cid) {
         return Ok(true);
     }
@@ -40,11 +49,21 @@ pub async fn has_content(client: &Client, address: &str, item: &Item, file: File
 }
 
 /// The CID that `add` gives a file, with chunks of a fixed size.
-async fn hash(file: &File, size: u64, params: &ImportParams, attributes: &Attributes) -> Option<Cid> {
+async fn hash(
+    file: &File,
+    size: u64,
+    params: &ImportParams,
+    attributes: &Attributes,
+) -> Option<Cid> {
     let step = params.chunker.max_bytes();
     if size <= step as u64 {
         tokio::task::yield_now().await;
-        return Some(leaf_with(params, read(file, 0, size)?, attributes).ok()?.1.cid);
+        return Some(
+            leaf_with(params, read(file, 0, size)?, attributes)
+                .ok()?
+                .1
+                .cid,
+        );
     }
 
     let mut tree = TreeBuilder::new(params.clone()).ok()?;
@@ -74,10 +93,18 @@ fn local_chunk(file: &File, offset: u64, chunk: &EntryReply) -> Option<Bytes> {
     let hash = cid::admit(&cid).ok()?;
     let raw_leaves = Codec::from(cid.codec()) == Codec::Raw;
 
-    let is_equal = [Layout::Balanced, Layout::Trickle].into_iter().any(|layout| {
-        let params = ImportParams { layout, hash, raw_leaves, cid_version: 1, ..ImportParams::default() };
-        leaf(&params, bytes.clone()).is_ok_and(|(_, made)| made.cid.hash() == cid.hash())
-    });
+    let is_equal = [Layout::Balanced, Layout::Trickle]
+        .into_iter()
+        .any(|layout| {
+            let params = ImportParams {
+                layout,
+                hash,
+                raw_leaves,
+                cid_version: 1,
+                ..ImportParams::default()
+            };
+            leaf(&params, bytes.clone()).is_ok_and(|(_, made)| made.cid.hash() == cid.hash())
+        });
     is_equal.then_some(bytes)
 }
 
@@ -123,7 +150,8 @@ impl Download<'_> {
         let attributes = item.attributes();
         blocking(move || {
             let set = set_attributes(&file, &attributes).map_err(io::Error::from);
-            set.and_then(|()| file.sync_all()).map_err(|error| failure(&path, error))
+            set.and_then(|()| file.sync_all())
+                .map_err(|error| failure(&path, error))
         })
         .await
     }
@@ -133,7 +161,10 @@ impl Download<'_> {
         /// Further chunks of a file are always fetched.
         const MAX_CHUNKS: usize = 1_000_000;
 
-        let mut lines = self.client.entry_lines(&self.address, EntrySelection::Chunks).await?;
+        let mut lines = self
+            .client
+            .entry_lines(&self.address, EntrySelection::Chunks)
+            .await?;
         let mut chunks = Vec::new();
         while chunks.len() < MAX_CHUNKS
             && let Some(chunk) = lines.next().await?
@@ -149,7 +180,10 @@ impl Download<'_> {
         }
 
         let length = range.end - range.start;
-        let mut reply = self.client.cat(&self.address, range.start, Some(length)).await?;
+        let mut reply = self
+            .client
+            .cat(&self.address, range.start, Some(length))
+            .await?;
         let mut offset = range.start;
         while let Some(piece) = reply.next().await? {
             self.write(&piece, offset)?;
@@ -157,15 +191,22 @@ impl Download<'_> {
         }
 
         if offset != range.end {
-            return Err(failure(&self.path, format!("the node sent {} of {length} bytes", offset - range.start)));
+            return Err(failure(
+                &self.path,
+                format!("the node sent {} of {length} bytes", offset - range.start),
+            ));
         }
         self.totals.fetched.update(|bytes| bytes + length);
         Ok(())
     }
 
     fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Failure> {
-        self.file.write_all_at(bytes, offset).map_err(|error| failure(&self.path, error))?;
-        self.totals.written.update(|written| written + bytes.len() as u64);
+        self.file
+            .write_all_at(bytes, offset)
+            .map_err(|error| failure(&self.path, error))?;
+        self.totals
+            .written
+            .update(|written| written + bytes.len() as u64);
         self.progress.bytes(self.totals.written.get());
         Ok(())
     }

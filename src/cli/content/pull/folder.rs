@@ -26,7 +26,9 @@ use crate::{
 
 /// Has the new files until all are complete. It is inside the folder, which may be a file system of its own.
 pub const STAGING: &[u8] = b".ipfs-kit-update.part";
-const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+const NO_LINK: OFlags = OFlags::NOFOLLOW
+    .union(OFlags::CLOEXEC)
+    .union(OFlags::NONBLOCK);
 
 /// What is at a path.
 #[derive(PartialEq, Eq)]
@@ -55,7 +57,11 @@ impl Folder {
         if let Err(TryLockError::WouldBlock) = root.try_lock() {
             return Err(failure(path, "another pull is updating this folder"));
         }
-        Ok(Folder { path: path.to_owned(), root, is_staging: false })
+        Ok(Folder {
+            path: path.to_owned(),
+            root,
+            is_staging: false,
+        })
     }
 
     pub fn whole(&self, path: &[u8]) -> PathBuf {
@@ -92,7 +98,11 @@ impl Folder {
     pub fn begin_staging(&mut self, is_needed: bool) -> Result<(), Failure> {
         self.remove_staging()?;
         self.is_staging = is_needed;
-        if is_needed { self.make_folder(STAGING) } else { Ok(()) }
+        if is_needed {
+            self.make_folder(STAGING)
+        } else {
+            Ok(())
+        }
     }
 
     pub fn remove_staging(&self) -> Result<(), Failure> {
@@ -100,33 +110,47 @@ impl Folder {
         if whole.symlink_metadata().is_err() {
             return Ok(());
         }
-        self.at(STAGING, |_, _| remove_tree(&whole).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO)))
+        self.at(STAGING, |_, _| {
+            remove_tree(&whole).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        })
     }
 
     pub fn open(&self, path: &[u8]) -> Result<File, Failure> {
-        self.descend(path).map_err(|error| failure(&self.whole(path), error))
+        self.descend(path)
+            .map_err(|error| failure(&self.whole(path), error))
     }
 
     pub fn create(&self, path: &[u8]) -> Result<File, Failure> {
         let flags = NO_LINK | OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
-        self.at(path, |parent, name| rfs::openat(parent, name, flags, Mode::from_raw_mode(0o666))).map(File::from)
+        self.at(path, |parent, name| {
+            rfs::openat(parent, name, flags, Mode::from_raw_mode(0o666))
+        })
+        .map(File::from)
     }
 
     pub fn make_folder(&self, path: &[u8]) -> Result<(), Failure> {
-        self.at(path, |parent, name| rfs::mkdirat(parent, name, Mode::from_raw_mode(0o777)))
+        self.at(path, |parent, name| {
+            rfs::mkdirat(parent, name, Mode::from_raw_mode(0o777))
+        })
     }
 
     pub fn make_link(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
         self.at(path, |parent, name| {
             rfs::symlinkat(unescape(&item.node.target), parent, name)?;
-            let Some(mtime) = item.node.mtime else { return Ok(()) };
+            let Some(mtime) = item.node.mtime else {
+                return Ok(());
+            };
             rfs::utimensat(parent, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW)
         })
     }
 
     /// Removes a file, a link or an empty folder.
     pub fn remove(&self, path: &[u8], found: &Found) -> Result<(), Failure> {
-        let flags = if *found == Found::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+        let flags = if *found == Found::Folder {
+            AtFlags::REMOVEDIR
+        } else {
+            AtFlags::empty()
+        };
         self.at(path, |parent, name| rfs::unlinkat(parent, name, flags))
     }
 
@@ -145,19 +169,29 @@ impl Folder {
 
     pub fn stamp(&self, path: &[u8]) -> Result<Stamp, Failure> {
         let whole = self.whole(path);
-        Ok(Stamp::of(&whole.symlink_metadata().map_err(|error| failure(&whole, error))?))
+        Ok(Stamp::of(
+            &whole
+                .symlink_metadata()
+                .map_err(|error| failure(&whole, error))?,
+        ))
     }
 
     /// Gives a folder its recorded mode and time, and makes its entries durable.
     pub fn complete(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
         let folder = self.open(path)?;
-        set_attributes(&folder, &item.attributes()).map_err(|error| failure(&self.whole(path), error))?;
-        folder.sync_all().map_err(|error| failure(&self.whole(path), error))
+        set_attributes(&folder, &item.attributes())
+            .map_err(|error| failure(&self.whole(path), error))?;
+        folder
+            .sync_all()
+            .map_err(|error| failure(&self.whole(path), error))
     }
 
     fn descend(&self, path: &[u8]) -> io::Result<File> {
         let mut at = self.root.try_clone()?;
-        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+        for name in path
+            .split(|byte| *byte == b'/')
+            .filter(|name| !name.is_empty())
+        {
             at = rfs::openat(&at, name, NO_LINK, Mode::empty())?.into();
         }
         Ok(at)
@@ -165,7 +199,11 @@ impl Folder {
 
     /// Calls `change` with the parent and the name of a path. A read-only parent is writable meanwhile, as the version
     /// may have given it that mode.
-    fn at<T>(&self, path: &[u8], change: impl Fn(&File, &[u8]) -> Result<T, Errno>) -> Result<T, Failure> {
+    fn at<T>(
+        &self,
+        path: &[u8],
+        change: impl Fn(&File, &[u8]) -> Result<T, Errno>,
+    ) -> Result<T, Failure> {
         let (parent, name) = split(path);
         let parent = self.open(parent)?;
 
@@ -194,7 +232,9 @@ fn look_at(entry: &fs::DirEntry) -> io::Result<Found> {
     Ok(match entry.file_type()? {
         kind if kind.is_file() => Found::File(Stamp::of(&entry.metadata()?)),
         kind if kind.is_dir() => Found::Folder,
-        kind if kind.is_symlink() => Found::Link(fs::read_link(entry.path())?.into_os_string().into_vec()),
+        kind if kind.is_symlink() => {
+            Found::Link(fs::read_link(entry.path())?.into_os_string().into_vec())
+        }
         _ => Found::Other,
     })
 }

@@ -23,15 +23,18 @@ type Nodes = Vec<(Bytes, EntryReply)>;
 pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, Failure> {
     let top = client.entry(root).await?;
     if top.kind != EntryType::Directory {
-        return Err(Failure::new("this version is a file without a folder, so pull it without `--update`"));
+        return Err(Failure::new(
+            "this version is a file without a folder, so pull it without `--update`",
+        ));
     }
 
     let mut items = Items::new();
     let mut level = insert(&mut items, vec![(Bytes::new(), top)], known)?;
     for _ in 0..=MAX_DEPTH {
         let folders = stream::iter(std::mem::take(&mut level));
-        let mut listed =
-            folders.map(|(path, node)| entries(client, root, path, node, known)).buffer_unordered(CONCURRENT_REQUESTS);
+        let mut listed = folders
+            .map(|(path, node)| entries(client, root, path, node, known))
+            .buffer_unordered(CONCURRENT_REQUESTS);
 
         while let Some(nodes) = listed.try_next().await? {
             level.extend(insert(&mut items, nodes, known)?);
@@ -40,7 +43,9 @@ pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, F
             return Ok(items);
         }
     }
-    Err(Failure::new(format!("this version has more than {MAX_DEPTH} levels of folders")))
+    Err(Failure::new(format!(
+        "this version has more than {MAX_DEPTH} levels of folders"
+    )))
 }
 
 /// Returns the folders that are still to be listed.
@@ -48,10 +53,16 @@ fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failu
     let mut changed = Vec::new();
     for (path, node) in nodes {
         if node.kind == EntryType::Directory {
-            if known.get(&path).is_some_and(|item| item.node.cid == node.cid) {
+            if known
+                .get(&path)
+                .is_some_and(|item| item.node.cid == node.cid)
+            {
                 let prefix = join(&path, b"");
-                let below = known.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
-                items.extend(below.map(|(path, item)| (path.clone(), Item::new(item.node.clone()))));
+                let below = known
+                    .range(prefix.clone()..)
+                    .take_while(|(path, _)| path.starts_with(&prefix));
+                items
+                    .extend(below.map(|(path, item)| (path.clone(), Item::new(item.node.clone()))));
             } else {
                 changed.push((path.clone(), node.clone()));
             }
@@ -60,7 +71,9 @@ fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failu
     }
 
     if items.len() > MAX_ITEMS {
-        return Err(Failure::new(format!("a version of more than {MAX_ITEMS} files and folders cannot be updated")));
+        return Err(Failure::new(format!(
+            "a version of more than {MAX_ITEMS} files and folders cannot be updated"
+        )));
     }
     Ok(changed)
 }
@@ -82,8 +95,16 @@ async fn entries(
 
         let path = join(&folder, &name);
         match known.get(&path).map(|item| &item.node) {
-            Some(old) if old.cid == link.cid || (old.cid.is_empty() && old.kind == EntryType::File) => {
-                nodes.push((path, EntryReply { cid: link.cid, ..old.clone() }));
+            Some(old)
+                if old.cid == link.cid || (old.cid.is_empty() && old.kind == EntryType::File) =>
+            {
+                nodes.push((
+                    path,
+                    EntryReply {
+                        cid: link.cid,
+                        ..old.clone()
+                    },
+                ));
             }
             _ => unknown.push((path, link.cid)),
         }
@@ -93,7 +114,9 @@ async fn entries(
         let (paths, cids): (Vec<Bytes>, Vec<String>) = batch.iter().cloned().unzip();
         let described = client.entries(&address, EntrySelection::Cids(cids)).await?;
         if described.len() != paths.len() {
-            return Err(Failure::new(format!("the node did not describe all entries of {address}")));
+            return Err(Failure::new(format!(
+                "the node did not describe all entries of {address}"
+            )));
         }
         nodes.extend(paths.into_iter().zip(described));
     }

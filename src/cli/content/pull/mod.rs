@@ -91,13 +91,20 @@ struct Outcome {
     warnings: Vec<String>,
 }
 
-pub async fn run(kind: Collection, args: PullArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub async fn run(
+    kind: Collection,
+    args: PullArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     let query = [("kind", kind.name()), ("arg", args.reference.as_str())];
     let version: Version = client.get_json("/api/v1/registry/version", &query).await?;
     warn(context, &version.warnings);
 
     let name = version.name.rsplit('/').next().unwrap_or_default();
-    let out = args.output.unwrap_or_else(|| format!("{name}@{}", version.version).into());
+    let out = args
+        .output
+        .unwrap_or_else(|| format!("{name}@{}", version.version).into());
     let path = out.display().to_string();
     if !args.update && !is_free(&out) {
         return Err(Failure::new(format!(
@@ -114,34 +121,74 @@ pub async fn run(kind: Collection, args: PullArgs, client: &Client, context: &Co
     };
     drop(progress);
 
-    let Outcome { size, written, removed, fetched, warnings } = outcome;
-    let Version { reference, cid, stale, .. } = version;
+    let Outcome {
+        size,
+        written,
+        removed,
+        fetched,
+        warnings,
+    } = outcome;
+    let Version {
+        reference,
+        cid,
+        stale,
+        ..
+    } = version;
     warn(context, &warnings);
 
     let mut text = format!("{path}: {reference}, {}", bytes(size));
     if args.update {
-        text += &format!("; {written} written, {removed} removed, {} fetched", bytes(fetched));
+        text += &format!(
+            "; {written} written, {removed} removed, {} fetched",
+            bytes(fetched)
+        );
     }
-    context.show(&Pulled { reference, cid, path, size, stale, written, removed, fetched, warnings }, || text)
+    context.show(
+        &Pulled {
+            reference,
+            cid,
+            path,
+            size,
+            stale,
+            written,
+            removed,
+            fetched,
+            warnings,
+        },
+        || text,
+    )
 }
 
 fn is_free(path: &Path) -> bool {
-    !path.exists() || path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+    !path.exists()
+        || path
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_none())
 }
 
 /// The first pull: one stream, as for `get`.
-async fn write_all(client: &Client, version: &Version, out: &Path, progress: &Progress) -> Result<Outcome, Failure> {
+async fn write_all(
+    client: &Client,
+    version: &Version,
+    out: &Path,
+    progress: &Progress,
+) -> Result<Outcome, Failure> {
     let files = Arc::new(Mutex::new(Items::new()));
     let noted = files.clone();
     let note = move |path: &[Vec<u8>], attributes: Attributes, metadata: &Metadata| {
         let mut files = noted.lock().unwrap_or_else(PoisonError::into_inner);
         if files.len() <= MAX_ITEMS {
-            files.insert(path.join(&b'/').into(), Item::streamed(attributes, metadata));
+            files.insert(
+                path.join(&b'/').into(),
+                Item::streamed(attributes, metadata),
+            );
         }
     };
 
     let getting = client.get_observed(&version.cid, out, progress.of(0), Some(Box::new(note)));
-    let done = progress.while_counting(getting, std::future::ready(version.size)).await?;
+    let done = progress
+        .while_counting(getting, std::future::ready(version.size))
+        .await?;
     let files = std::mem::take(&mut *files.lock().unwrap_or_else(PoisonError::into_inner));
 
     let mut warnings = Vec::new();
@@ -149,9 +196,17 @@ async fn write_all(client: &Client, version: &Version, out: &Path, progress: &Pr
         && let Err(failure) = save_record(client, &version.cid, out, files).await
     {
         let why = failure.text().unwrap_or_default();
-        warnings.push(format!("the files are complete, but `--update` will not know that a pull wrote them: {why}"));
+        warnings.push(format!(
+            "the files are complete, but `--update` will not know that a pull wrote them: {why}"
+        ));
     }
-    Ok(Outcome { size: done.bytes, written: done.files + done.symlinks, removed: 0, fetched: done.bytes, warnings })
+    Ok(Outcome {
+        size: done.bytes,
+        written: done.files + done.symlinks,
+        removed: 0,
+        fetched: done.bytes,
+        warnings,
+    })
 }
 
 async fn save_record(client: &Client, root: &str, out: &Path, files: Items) -> Result<(), Failure> {
@@ -165,13 +220,20 @@ async fn save_record(client: &Client, root: &str, out: &Path, files: Items) -> R
     record.finish().await
 }
 
-async fn until_stopped<T>(stop: &mut Stop, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+async fn until_stopped<T>(
+    stop: &mut Stop,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     tokio::select! {
         done = Box::pin(work) => done,
         () = stop.wait() => Err(Failure::Stopped),
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Failure> + Send + 'static) -> Result<T, Failure> {
-    spawn_blocking(work).await.map_err(|error| Failure::new(error.to_string()))?
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    spawn_blocking(work)
+        .await
+        .map_err(|error| Failure::new(error.to_string()))?
 }

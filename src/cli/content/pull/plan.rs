@@ -37,7 +37,8 @@ pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
         return Ok(());
     }
 
-    let scan = folder.scan(&|path| pending.contains_key(path) || record.items.contains_key(path))?;
+    let scan =
+        folder.scan(&|path| pending.contains_key(path) || record.items.contains_key(path))?;
     for (path, item) in pending {
         let is_placed = match scan.get(&path) {
             Some(Found::File(found)) => item.stamp.is_some_and(|stamp| stamp.inode == found.inode),
@@ -94,9 +95,16 @@ impl Planner<'_> {
                 continue;
             };
 
-            if self.is_current(&path, found, old.filter(|_| is_clean), new).await? {
+            if self
+                .is_current(&path, found, old.filter(|_| is_clean), new)
+                .await?
+            {
                 new.is_written = is_written;
-                new.stamp = if let Found::File(stamp) = found { Some(*stamp) } else { None };
+                new.stamp = if let Found::File(stamp) = found {
+                    Some(*stamp)
+                } else {
+                    None
+                };
             } else if !is_clean || occupied.contains(&path) {
                 plan.conflicts.push(path);
             } else {
@@ -111,7 +119,12 @@ impl Planner<'_> {
     }
 
     /// Whether it is as the last pull left it.
-    async fn is_clean(&self, path: &[u8], found: &Found, old: Option<&Item>) -> Result<bool, Failure> {
+    async fn is_clean(
+        &self,
+        path: &[u8],
+        found: &Found,
+        old: Option<&Item>,
+    ) -> Result<bool, Failure> {
         let Some(old) = old else { return Ok(false) };
         if is_untouched(found, old) {
             return Ok(true);
@@ -122,15 +135,31 @@ impl Planner<'_> {
 
         // The old version may be gone, so the network is not searched for it.
         let file = self.folder.open(path)?;
-        Ok(has_content(&self.client.clone().offline(), &old.node.cid, old, file).await.unwrap_or(false))
+        Ok(
+            has_content(&self.client.clone().offline(), &old.node.cid, old, file)
+                .await
+                .unwrap_or(false),
+        )
     }
 
     /// Whether it is as the version has it. `clean` is what it is known to be.
-    async fn is_current(&self, path: &[u8], found: &Found, clean: Option<&Item>, new: &Item) -> Result<bool, Failure> {
+    async fn is_current(
+        &self,
+        path: &[u8],
+        found: &Found,
+        clean: Option<&Item>,
+        new: &Item,
+    ) -> Result<bool, Failure> {
         match clean {
             Some(old) if !new.is_folder() => Ok(old.node.cid == new.node.cid),
             _ if has_size(found, new) => {
-                has_content(self.client, &new.node.address(self.root, path), new, self.folder.open(path)?).await
+                has_content(
+                    self.client,
+                    &new.node.address(self.root, path),
+                    new,
+                    self.folder.open(path)?,
+                )
+                .await
             }
             _ => Ok(is_untouched(found, new)),
         }
@@ -148,5 +177,6 @@ fn is_untouched(found: &Found, item: &Item) -> bool {
 }
 
 fn has_size(found: &Found, item: &Item) -> bool {
-    item.node.kind == EntryType::File && matches!(found, Found::File(stamp) if stamp.size == item.node.size)
+    item.node.kind == EntryType::File
+        && matches!(found, Found::File(stamp) if stamp.size == item.node.size)
 }

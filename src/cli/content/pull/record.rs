@@ -66,7 +66,11 @@ pub struct Record {
 
 impl Item {
     pub fn new(node: EntryReply) -> Item {
-        Item { node, stamp: None, is_written: false }
+        Item {
+            node,
+            stamp: None,
+            is_written: false,
+        }
     }
 
     /// A file of a tar stream, which does not tell its CID.
@@ -80,7 +84,11 @@ impl Item {
             mode: attributes.mode,
             mtime: attributes.mtime,
         };
-        Item { node, stamp: Some(Stamp::of(metadata)), is_written: true }
+        Item {
+            node,
+            stamp: Some(Stamp::of(metadata)),
+            is_written: true,
+        }
     }
 
     pub fn is_folder(&self) -> bool {
@@ -88,7 +96,10 @@ impl Item {
     }
 
     pub fn attributes(&self) -> Attributes {
-        Attributes { mode: self.node.mode, mtime: self.node.mtime }
+        Attributes {
+            mode: self.node.mode,
+            mtime: self.node.mtime,
+        }
     }
 }
 
@@ -106,12 +117,19 @@ impl Stamp {
 impl Record {
     /// An empty record of an existing folder.
     pub fn new(folder: &Path) -> Result<Record, Failure> {
-        let cache =
-            cache_folder("pulls").ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
+        let cache = cache_folder("pulls")
+            .ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
 
-        let folder = folder.canonicalize().map_err(|error| failure(folder, error))?;
+        let folder = folder
+            .canonicalize()
+            .map_err(|error| failure(folder, error))?;
         let name = HEXLOWER.encode(&Sha256::digest(folder.as_os_str().as_bytes()));
-        Ok(Record { file: cache.join(name), folder, items: Items::new(), pending: Items::new() })
+        Ok(Record {
+            file: cache.join(name),
+            folder,
+            items: Items::new(),
+            pending: Items::new(),
+        })
     }
 
     /// A damaged record counts as none, with which an update replaces and removes nothing.
@@ -124,14 +142,18 @@ impl Record {
         };
 
         if read_folder(&mut reader).as_ref() == Some(&record.folder) {
-            (record.items, record.pending) = ciborium::from_reader::<(Items, Items), _>(reader).unwrap_or_default();
+            (record.items, record.pending) =
+                ciborium::from_reader::<(Items, Items), _>(reader).unwrap_or_default();
         }
         Ok(record)
     }
 
     pub fn save(&self) -> Result<(), Failure> {
         self.write().map_err(|error| {
-            failure(self.records(), format!("cannot record the pull: {error}; XDG_CACHE_HOME names another place"))
+            failure(
+                self.records(),
+                format!("cannot record the pull: {error}; XDG_CACHE_HOME names another place"),
+            )
         })
     }
 
@@ -140,7 +162,8 @@ impl Record {
         let tick = tokio::time::sleep(CLOCK_TICK);
         let now = (time::unix_ms() / 1000) as i64;
         for item in self.items.values_mut() {
-            item.stamp.take_if(|stamp| stamp.ctime.1 == 0 && stamp.ctime.0 >= now - COARSE_TICK_SECONDS);
+            item.stamp
+                .take_if(|stamp| stamp.ctime.1 == 0 && stamp.ctime.0 >= now - COARSE_TICK_SECONDS);
         }
 
         self.pending.clear();
@@ -161,7 +184,8 @@ impl Record {
         let mut writer = BufWriter::new(temporary.as_file());
         let folder = Bytes::copy_from_slice(self.folder.as_os_str().as_bytes());
         ciborium::into_writer(&folder, &mut writer).map_err(io::Error::other)?;
-        ciborium::into_writer(&(&self.items, &self.pending), &mut writer).map_err(io::Error::other)?;
+        ciborium::into_writer(&(&self.items, &self.pending), &mut writer)
+            .map_err(io::Error::other)?;
         writer.flush()?;
         drop(writer);
 
@@ -179,7 +203,9 @@ impl Record {
 
     fn remove_orphans(&self, now: i64) {
         for entry in fs::read_dir(self.records()).into_iter().flatten().flatten() {
-            if entry.metadata().is_ok_and(|metadata| metadata.mtime() < now - ORPHAN_SECONDS)
+            if entry
+                .metadata()
+                .is_ok_and(|metadata| metadata.mtime() < now - ORPHAN_SECONDS)
                 && let Ok(file) = File::open(entry.path())
                 && read_folder(&mut BufReader::new(file)).is_none_or(|folder| !folder.exists())
             {
@@ -195,7 +221,11 @@ fn read_folder(reader: &mut BufReader<File>) -> Option<PathBuf> {
 }
 
 pub fn join(folder: &[u8], name: &[u8]) -> Bytes {
-    if folder.is_empty() { Bytes::copy_from_slice(name) } else { [folder, name].join(&b'/').into() }
+    if folder.is_empty() {
+        Bytes::copy_from_slice(name)
+    } else {
+        [folder, name].join(&b'/').into()
+    }
 }
 
 /// The folder and the name of a path.

@@ -46,7 +46,9 @@ pub async fn run(
         update.save_intent()?;
         Ok::<_, Failure>(update)
     };
-    let mut update = until_stopped(stop, preparing).await.map_err(|error| with_note(error, "nothing was changed"))?;
+    let mut update = until_stopped(stop, preparing)
+        .await
+        .map_err(|error| with_note(error, "nothing was changed"))?;
 
     // No signal ends this short step.
     let unfinished = |error| with_note(error, "repeat the command to finish the update");
@@ -66,55 +68,96 @@ impl Update {
 
         let mut wanted = listing::read(client, root, &record.items).await?;
         if wanted.contains_key(STAGING) || record.items.contains_key(STAGING) {
-            return Err(failure(&folder.whole(STAGING), "a version has this name, which an update needs for itself"));
+            return Err(failure(
+                &folder.whole(STAGING),
+                "a version has this name, which an update needs for itself",
+            ));
         }
 
-        let scan = folder.scan(&|path| wanted.contains_key(path) || record.items.contains_key(path))?;
-        let planner = Planner { client, root, folder: &folder, scan: &scan, pulled: &record.items };
+        let scan =
+            folder.scan(&|path| wanted.contains_key(path) || record.items.contains_key(path))?;
+        let planner = Planner {
+            client,
+            root,
+            folder: &folder,
+            scan: &scan,
+            pulled: &record.items,
+        };
         let plan = planner.plan(&mut wanted).await?;
         if !plan.conflicts.is_empty() {
             let advice = match record.items.is_empty() {
-                true => "No pull into it is recorded: move them away, or first update it to the version that it has",
+                true => {
+                    "No pull into it is recorded: move them away, or first update it to the version that it has"
+                }
                 false => "Move them away, or delete them to get the version's",
             };
-            return Err(failure(out, format!("the folder has local changes: {}. {advice}", named(&plan.conflicts))));
+            return Err(failure(
+                out,
+                format!(
+                    "the folder has local changes: {}. {advice}",
+                    named(&plan.conflicts)
+                ),
+            ));
         }
 
         folder.begin_staging(!plan.write.is_empty())?;
-        Ok(Update { folder, record, wanted, scan, plan, totals: Totals::default() })
+        Ok(Update {
+            folder,
+            record,
+            wanted,
+            scan,
+            plan,
+            totals: Totals::default(),
+        })
     }
 
     /// Writes the new files and links into the staging folder.
     async fn stage(&self, client: &Client, root: &str, progress: &Progress) -> Result<(), Failure> {
-        progress.expect(file_bytes(self.plan.write.iter().map(|path| &self.wanted[path])));
+        progress.expect(file_bytes(
+            self.plan.write.iter().map(|path| &self.wanted[path]),
+        ));
 
-        let files = self.record.items.iter().filter(|(path, _)| self.is_file(path));
-        let by_cid: HashMap<&str, &Bytes> = files.map(|(path, item)| (item.node.cid.as_str(), path)).collect();
+        let files = self
+            .record
+            .items
+            .iter()
+            .filter(|(path, _)| self.is_file(path));
+        let by_cid: HashMap<&str, &Bytes> = files
+            .map(|(path, item)| (item.node.cid.as_str(), path))
+            .collect();
         let by_cid = &by_cid;
 
-        let writes = stream::iter(self.plan.write.iter().enumerate()).map(|(number, path)| async move {
-            let item = &self.wanted[path];
-            match item.node.kind {
-                EntryType::Directory => return Ok(()),
-                EntryType::Symlink => return self.folder.make_link(&staged(number), item),
-                EntryType::File | EntryType::Unknown => {}
-            }
+        let writes =
+            stream::iter(self.plan.write.iter().enumerate()).map(|(number, path)| async move {
+                let item = &self.wanted[path];
+                match item.node.kind {
+                    EntryType::Directory => return Ok(()),
+                    EntryType::Symlink => return self.folder.make_link(&staged(number), item),
+                    EntryType::File | EntryType::Unknown => {}
+                }
 
-            // The same file under another name, or the one that it replaces.
-            let base = by_cid.get(item.node.cid.as_str()).copied().unwrap_or(path);
-            let base = if self.is_file(base) { self.folder.open(base).ok() } else { None };
+                // The same file under another name, or the one that it replaces.
+                let base = by_cid.get(item.node.cid.as_str()).copied().unwrap_or(path);
+                let base = if self.is_file(base) {
+                    self.folder.open(base).ok()
+                } else {
+                    None
+                };
 
-            let download = Download {
-                client,
-                progress,
-                totals: &self.totals,
-                address: item.node.address(root, path),
-                path: self.folder.whole(path),
-                file: self.folder.create(&staged(number))?,
-            };
-            download.run(item, base).await
-        });
-        writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await
+                let download = Download {
+                    client,
+                    progress,
+                    totals: &self.totals,
+                    address: item.node.address(root, path),
+                    path: self.folder.whole(path),
+                    file: self.folder.create(&staged(number))?,
+                };
+                download.run(item, base).await
+            });
+        writes
+            .buffer_unordered(CONCURRENT_REQUESTS)
+            .try_collect()
+            .await
     }
 
     fn is_file(&self, path: &[u8]) -> bool {
@@ -123,15 +166,22 @@ impl Update {
 
     /// The downloads may have taken hours.
     fn check_again(&self) -> Result<(), Failure> {
-        let now = self.folder.scan(&|path| self.wanted.contains_key(path) || self.record.items.contains_key(path))?;
+        let now = self
+            .folder
+            .scan(&|path| self.wanted.contains_key(path) || self.record.items.contains_key(path))?;
         let paths = self.wanted.keys().chain(&self.plan.remove);
-        let changed: BTreeSet<&Bytes> = paths.filter(|path| now.get(*path) != self.scan.get(*path)).collect();
+        let changed: BTreeSet<&Bytes> = paths
+            .filter(|path| now.get(*path) != self.scan.get(*path))
+            .collect();
         if changed.is_empty() {
             return Ok(());
         }
 
         let changed = name_some(&Vec::from_iter(changed));
-        Err(failure(&self.folder.whole(b""), format!("the folder got local changes during the update: {changed}")))
+        Err(failure(
+            &self.folder.whole(b""),
+            format!("the folder got local changes during the update: {changed}"),
+        ))
     }
 
     /// Lets the next update tell this one's files from the user's, wherever this one is killed.
@@ -142,13 +192,27 @@ impl Update {
 
         for (number, path) in self.plan.write.iter().enumerate() {
             let node = self.wanted[path].node.clone();
-            let stamp = if node.kind == EntryType::File { Some(self.folder.stamp(&staged(number))?) } else { None };
-            self.record.pending.insert(path.clone(), Item { node, stamp, is_written: true });
+            let stamp = if node.kind == EntryType::File {
+                Some(self.folder.stamp(&staged(number))?)
+            } else {
+                None
+            };
+            self.record.pending.insert(
+                path.clone(),
+                Item {
+                    node,
+                    stamp,
+                    is_written: true,
+                },
+            );
         }
 
         // Folders that were already there lead to them.
         for (path, item) in self.wanted.iter().filter(|(_, item)| item.is_folder()) {
-            self.record.pending.entry(path.clone()).or_insert_with(|| item.clone());
+            self.record
+                .pending
+                .entry(path.clone())
+                .or_insert_with(|| item.clone());
         }
         self.record.save()
     }
@@ -159,20 +223,38 @@ impl Update {
         }
 
         for (number, path) in self.plan.write.iter().enumerate().rev() {
-            let item = self.wanted.get_mut(path).expect("only wanted paths are written");
+            let item = self
+                .wanted
+                .get_mut(path)
+                .expect("only wanted paths are written");
             item.is_written = true;
             if item.is_folder() {
                 self.folder.make_folder(path)?;
             } else {
-                item.stamp = Some(self.folder.place(&staged(number), path, self.scan.contains_key(path))?);
+                item.stamp = Some(self.folder.place(
+                    &staged(number),
+                    path,
+                    self.scan.contains_key(path),
+                )?);
             }
         }
         self.folder.remove_staging()?;
 
         let changes = self.plan.write.iter().chain(&self.plan.remove);
-        let touched: BTreeSet<&[u8]> = changes.flat_map(|path| [&path[..0], split(path).0, &path[..]]).collect();
-        for (path, item) in self.wanted.iter().rev().filter(|(_, item)| item.is_folder()) {
-            let differs = self.record.items.get(path).is_none_or(|old| old.node.cid != item.node.cid);
+        let touched: BTreeSet<&[u8]> = changes
+            .flat_map(|path| [&path[..0], split(path).0, &path[..]])
+            .collect();
+        for (path, item) in self
+            .wanted
+            .iter()
+            .rev()
+            .filter(|(_, item)| item.is_folder())
+        {
+            let differs = self
+                .record
+                .items
+                .get(path)
+                .is_none_or(|old| old.node.cid != item.node.cid);
             if differs || touched.contains(&path[..]) {
                 self.folder.complete(path, item)?;
             }
@@ -181,11 +263,20 @@ impl Update {
     }
 
     fn outcome(&self) -> Outcome {
-        let Plan { write, remove, kept, restored, .. } = &self.plan;
+        let Plan {
+            write,
+            remove,
+            kept,
+            restored,
+            ..
+        } = &self.plan;
 
         let mut warnings = Vec::new();
         if !kept.is_empty() {
-            warnings.push(format!("kept what is not in the version and no pull wrote: {}", named(kept)));
+            warnings.push(format!(
+                "kept what is not in the version and no pull wrote: {}",
+                named(kept)
+            ));
         }
         if !restored.is_empty() {
             warnings.push(format!("restored what was deleted: {}", named(restored)));
@@ -193,8 +284,14 @@ impl Update {
 
         Outcome {
             size: file_bytes(self.wanted.values()),
-            written: write.iter().filter(|path| !self.wanted[*path].is_folder()).count() as u64,
-            removed: remove.iter().filter(|path| self.scan[*path] != Found::Folder).count() as u64,
+            written: write
+                .iter()
+                .filter(|path| !self.wanted[*path].is_folder())
+                .count() as u64,
+            removed: remove
+                .iter()
+                .filter(|path| self.scan[*path] != Found::Folder)
+                .count() as u64,
             fetched: self.totals.fetched.get(),
             warnings,
         }
@@ -207,7 +304,10 @@ fn staged(number: usize) -> Bytes {
 }
 
 fn file_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> u64 {
-    items.filter(|item| item.node.kind == EntryType::File).map(|item| item.node.size).fold(0, u64::saturating_add)
+    items
+        .filter(|item| item.node.kind == EntryType::File)
+        .map(|item| item.node.size)
+        .fold(0, u64::saturating_add)
 }
 
 /// The first paths of a plan's list, in alphabetical order.

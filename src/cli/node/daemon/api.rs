@@ -27,10 +27,16 @@ impl Api {
             let remedy = "choose another address with --api HOST:PORT or the setting api.address";
             Failure::new(format!("the API cannot listen on {api}: {e}; {remedy}"))
         })?;
-        let bound = listener.local_addr().map_err(|e| Failure::new(format!("the API's address: {e}")))?;
+        let bound = listener
+            .local_addr()
+            .map_err(|e| Failure::new(format!("the API's address: {e}")))?;
         let api = http::Api::open(node, context.settings()?.access(node.config()), bound)?;
         api.notices().iter().for_each(|notice| context.note(notice));
-        Ok(Api { listener, socket: api.bind_socket().await?, api })
+        Ok(Api {
+            listener,
+            socket: api.bind_socket().await?,
+            api,
+        })
     }
 
     /// Lets the gateway check the API's tokens.
@@ -47,7 +53,8 @@ impl Api {
         let (router, address) = (self.api.router(), self.api.address());
         let mut servers = vec![http::server(self.listener.into(), self.api.tls())];
         servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
-        node.tasks().spawn("history", serving.history.clone().record(node.clone()));
+        node.tasks()
+            .spawn("history", serving.history.clone().record(node.clone()));
         serving.serve(&servers, &http::handler(router, node.tasks()), node.tasks());
         write_api_file(node.repo().dir(), &address)?;
         super::supervision::api_is_up();

@@ -102,14 +102,28 @@ impl DaemonArgs {
             (
                 "api.max_body",
                 "--max-body-mb",
-                self.max_body_mb.map(|mib| (mib * f64::from(1 << 20)).ceil().to_string()),
+                self.max_body_mb
+                    .map(|mib| (mib * f64::from(1 << 20)).ceil().to_string()),
             ),
-            ("api.heartbeat_interval", "--heartbeat-interval", self.heartbeat_interval.clone()),
-            ("api.drain_timeout", "--worker-restart-timeout", self.worker_restart_timeout.clone()),
-            ("logging.level", "--log-level", self.level().map(|level| level.to_string())),
+            (
+                "api.heartbeat_interval",
+                "--heartbeat-interval",
+                self.heartbeat_interval.clone(),
+            ),
+            (
+                "api.drain_timeout",
+                "--worker-restart-timeout",
+                self.worker_restart_timeout.clone(),
+            ),
+            (
+                "logging.level",
+                "--log-level",
+                self.level().map(|level| level.to_string()),
+            ),
         ];
         for (name, flag, text) in flags {
-            text.map(|text| settings.read_flag(name, flag, &text)).transpose()?;
+            text.map(|text| settings.read_flag(name, flag, &text))
+                .transpose()?;
         }
         settings.apply_preset()?;
         Ok(settings)
@@ -126,13 +140,22 @@ impl DaemonArgs {
         }
         config.api.set_port(self.port.unwrap_or(config.api.port()));
         if !self.swarm.is_empty() {
-            config.swarm = Some(self.swarm.iter().map(|text| address::swarm(text)).collect::<Result<_, _>>()?);
+            config.swarm = Some(
+                self.swarm
+                    .iter()
+                    .map(|text| address::swarm(text))
+                    .collect::<Result<_, _>>()?,
+            );
         }
         config.dht_namespace = self.dht_namespace.clone().or(config.dht_namespace);
         config.kad_protocol()?;
         config.storage.collect |= self.enable_gc;
         if !self.join.is_empty() {
-            config.join_addresses = self.join.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
+            config.join_addresses = self
+                .join
+                .iter()
+                .map(|text| address::peer(text))
+                .collect::<Result<_, _>>()?;
         }
         Ok(config)
     }

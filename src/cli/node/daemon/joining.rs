@@ -15,7 +15,10 @@ use crate::{
     node::Node,
 };
 
-const RETRY: Backoff = Backoff { base: Duration::from_millis(250), max: Duration::from_secs(5) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(250),
+    max: Duration::from_secs(5),
+};
 /// How often the same obstacle is logged.
 const REMINDER: Duration = Duration::from_secs(60);
 
@@ -45,7 +48,11 @@ pub(super) struct Joiner {
 
 impl Joiner {
     /// `None` when this start needs no join.
-    pub(super) fn new(args: &DaemonArgs, config: &Config, or_lesser: bool) -> Result<Option<Joiner>, Failure> {
+    pub(super) fn new(
+        args: &DaemonArgs,
+        config: &Config,
+        or_lesser: bool,
+    ) -> Result<Option<Joiner>, Failure> {
         let by_flags = !args.join.is_empty() || args.token.is_some();
         Ok(token_source(args, config)?.map(|token| Joiner {
             addresses: config.join_addresses.clone(),
@@ -64,15 +71,26 @@ impl Joiner {
     }
 
     fn request(&self, token: String) -> Join {
-        let highest = token.parse::<Token>().ok().filter(|_| self.or_lesser).map(|token| token.role);
-        Join { addresses: self.addresses.clone(), token, role: self.role.max(highest) }
+        let highest = token
+            .parse::<Token>()
+            .ok()
+            .filter(|_| self.or_lesser)
+            .map(|token| token.role);
+        Join {
+            addresses: self.addresses.clone(),
+            token,
+            role: self.role.max(highest),
+        }
     }
 
     fn token(&self) -> io::Result<String> {
         match &self.token {
             TokenSource::Given(token) => Ok(token.clone()),
             TokenSource::File(path) => read_token(path).map_err(|e| {
-                io::Error::new(e.kind(), format!("cannot join: cluster.token_file {}: {e}", path.display()))
+                io::Error::new(
+                    e.kind(),
+                    format!("cannot join: cluster.token_file {}: {e}", path.display()),
+                )
             }),
         }
     }
@@ -85,7 +103,11 @@ impl Joiner {
                     self.state = State::Joined;
                     return Ok(());
                 }
-                Err(error) if matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => error.to_string(),
+                Err(error)
+                    if matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) =>
+                {
+                    error.to_string()
+                }
                 Err(error) => return Err(error.into()),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => error.to_string(),
@@ -94,8 +116,13 @@ impl Joiner {
         if !matches!(&self.state, State::Waiting { obstacle: last, logged } if *last == obstacle && logged.elapsed() < REMINDER)
         {
             tracing::warn!("{obstacle}; trying again");
-            node.online()?.cluster.explain_absence(format!("it is still trying to join ({obstacle})"));
-            self.state = State::Waiting { obstacle, logged: time::now() };
+            node.online()?
+                .cluster
+                .explain_absence(format!("it is still trying to join ({obstacle})"));
+            self.state = State::Waiting {
+                obstacle,
+                logged: time::now(),
+            };
         }
         Ok(())
     }
@@ -106,11 +133,14 @@ impl Joiner {
             self.attempt(node).await?;
         }
         let left = self.limit.saturating_sub(self.began.elapsed());
-        tokio::time::timeout(left, self.retry(node)).await.unwrap_or(Ok(()))?;
+        tokio::time::timeout(left, self.retry(node))
+            .await
+            .unwrap_or(Ok(()))?;
         match self.state {
-            State::Waiting { obstacle, .. } => {
-                Err(Failure::new(format!("{obstacle}; gave up after {:?}, and --timeout 0 waits for ever", self.limit)))
-            }
+            State::Waiting { obstacle, .. } => Err(Failure::new(format!(
+                "{obstacle}; gave up after {:?}, and --timeout 0 waits for ever",
+                self.limit
+            ))),
             State::New | State::Joined => Ok(()),
         }
     }
@@ -137,7 +167,10 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
     if config.join_addresses.is_empty() {
         return Ok(None);
     }
-    let file = config.token_file.as_ref().map(|file| config.path(file, std::env::var_os("HOME")));
+    let file = config
+        .token_file
+        .as_ref()
+        .map(|file| config.path(file, std::env::var_os("HOME")));
     if file.is_none() && !args.join.is_empty() {
         return Err(Failure::new(
             "--join needs --token TOKEN, or the setting cluster.token_file or cluster.secret_file",
@@ -146,28 +179,49 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
     if Cluster::role_on_disk(&config.repo)?.is_none() {
         let why = "cluster.join is set, but cluster.token_file is not; make a token with \
                    'ipfs-kit cluster token create' and save it in a file, or set cluster.secret_file";
-        return Ok(Some(TokenSource::File(file.ok_or_else(|| Failure::new(why))?)));
+        return Ok(Some(TokenSource::File(
+            file.ok_or_else(|| Failure::new(why))?,
+        )));
     }
     // A member may have deleted its token since the first join.
-    let Some(token) = file.and_then(|file| read_token(&file).ok()) else { return Ok(None) };
+    let Some(token) = file.and_then(|file| read_token(&file).ok()) else {
+        return Ok(None);
+    };
     let joins = match Cluster::has_expired_on_disk(&config.repo)? {
         // With the token of its first join, which has expired too, the node starts as a plain peer.
-        true => token.parse().is_ok_and(|token: Token| token.expires_ms > time::unix_ms()),
+        true => token
+            .parse()
+            .is_ok_and(|token: Token| token.expires_ms > time::unix_ms()),
         false => !args.join.is_empty(),
     };
     Ok(joins.then_some(TokenSource::Given(token)))
 }
 
 /// Reads the token of the flag, or else the one that is in the file by then.
-pub(super) fn token_reader(args: &DaemonArgs, config: &Config) -> impl Fn() -> Option<Token> + use<> {
-    let file = config.token_file.as_ref().map(|file| config.path(file, std::env::var_os("HOME")));
+pub(super) fn token_reader(
+    args: &DaemonArgs,
+    config: &Config,
+) -> impl Fn() -> Option<Token> + use<> {
+    let file = config
+        .token_file
+        .as_ref()
+        .map(|file| config.path(file, std::env::var_os("HOME")));
     let given = args.token.clone();
-    move || given.clone().or_else(|| read_token(file.as_ref()?).ok())?.parse().ok()
+    move || {
+        given
+            .clone()
+            .or_else(|| read_token(file.as_ref()?).ok())?
+            .parse()
+            .ok()
+    }
 }
 
 /// An empty file counts as missing: a shell creates it before the token is printed.
 fn read_token(path: &Path) -> io::Result<String> {
-    match std::fs::read_to_string(path)?.trim_start_matches('\u{feff}').trim() {
+    match std::fs::read_to_string(path)?
+        .trim_start_matches('\u{feff}')
+        .trim()
+    {
         "" => Err(io::Error::new(io::ErrorKind::NotFound, "it is empty")),
         token => Ok(token.to_owned()),
     }

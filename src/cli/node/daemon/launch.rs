@@ -14,7 +14,11 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
         ("api.address", "--host", args.host.is_some()),
         ("api.address", "--port", args.port.is_some()),
         ("swarm.listen", "--swarm", !args.swarm.is_empty()),
-        ("dht.namespace", "--dht-namespace", args.dht_namespace.is_some()),
+        (
+            "dht.namespace",
+            "--dht-namespace",
+            args.dht_namespace.is_some(),
+        ),
         ("storage.gc", "--enable-gc", args.enable_gc),
         ("cluster.join", "--join", !args.join.is_empty()),
     ];
@@ -31,9 +35,16 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
             && file.is_file()
             && !launch.reads(&file)
         {
-            context.note(&format!("note: the previous daemon read {}, and this one does not", file.display()));
+            context.note(&format!(
+                "note: the previous daemon read {}, and this one does not",
+                file.display()
+            ));
         }
-        if previous.as_ref() == Some(&launch) { Ok(()) } else { launch.save() }
+        if previous.as_ref() == Some(&launch) {
+            Ok(())
+        } else {
+            launch.save()
+        }
     });
     if let Err(error) = saved {
         tracing::warn!(%error, "cannot write launch.json; 'ipfs-kit config' needs --config to find these settings");

@@ -23,12 +23,21 @@ use crate::{
 };
 
 /// Sends the log where the settings say. Its level is that of the flags, else of `RUST_LOG`, else of the settings.
-pub(super) fn start(args: &DaemonArgs, config: &Config, rotation: Rotation) -> Result<LogControl, Failure> {
+pub(super) fn start(
+    args: &DaemonArgs,
+    config: &Config,
+    rotation: Rotation,
+) -> Result<LogControl, Failure> {
     let levels = match output::filter_of_environment().filter(|_| args.level().is_none()) {
         Some(filter) => Levels::of_filter(&filter),
         None => Levels::all(level_named(&config.log.level).map_err(Failure::new)?),
     };
-    let to = match config.log.file.as_ref().map(|path| config.path(path, std::env::var_os("HOME"))) {
+    let to = match config
+        .log
+        .file
+        .as_ref()
+        .map(|path| config.path(path, std::env::var_os("HOME")))
+    {
         None => BoxMakeWriter::new(std::io::stderr),
         Some(path) => {
             let failed = |e| Failure::new(format!("logging.file {}: {e}", path.display()));
@@ -45,8 +54,11 @@ pub(super) fn start(args: &DaemonArgs, config: &Config, rotation: Rotation) -> R
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
     let (control, filter) = LogControl::new(levels);
-    let _ =
-        tracing_subscriber::registry().with(filter).with(lines).with(MdnsErrorOnce(AtomicBool::new(false))).try_init();
+    let _ = tracing_subscriber::registry()
+        .with(filter)
+        .with(lines)
+        .with(MdnsErrorOnce(AtomicBool::new(false)))
+        .try_init();
     Ok(control)
 }
 
@@ -56,7 +68,8 @@ struct MdnsErrorOnce(AtomicBool);
 impl<S: tracing::Subscriber> Layer<S> for MdnsErrorOnce {
     fn event_enabled(&self, event: &tracing::Event<'_>, _: layer::Context<'_, S>) -> bool {
         let about = event.metadata();
-        let repeats = *about.level() == tracing::Level::ERROR && about.target().starts_with("libp2p_mdns");
+        let repeats =
+            *about.level() == tracing::Level::ERROR && about.target().starts_with("libp2p_mdns");
         !repeats || !self.0.swap(true, Ordering::Relaxed)
     }
 }

@@ -23,19 +23,36 @@ impl LogFile {
         // Devices, pipes and links such as /dev/stderr must keep their names.
         let found = fs::symlink_metadata(path)?;
         let rotation = (found.is_file() && rotation.max_bytes > 0).then_some(rotation);
-        Ok(LogFile { path: path.to_owned(), file, bytes: found.len(), rotation })
+        Ok(LogFile {
+            path: path.to_owned(),
+            file,
+            bytes: found.len(),
+            rotation,
+        })
     }
 
     fn numbered(&self, number: u64) -> PathBuf {
-        if number == 0 { self.path.clone() } else { self.path.with_added_extension(number.to_string()) }
+        if number == 0 {
+            self.path.clone()
+        } else {
+            self.path.with_added_extension(number.to_string())
+        }
     }
 
     fn rotate(&mut self, keep: u64) -> io::Result<()> {
         // Only up to the first gap, so that a rotation that fails again and again deletes no further file.
-        let free = (0..keep).find(|number| !self.numbered(*number).exists()).unwrap_or(keep);
-        (0..free).rev().try_for_each(|number| fs::rename(self.numbered(number), self.numbered(number + 1)))?;
+        let free = (0..keep)
+            .find(|number| !self.numbered(*number).exists())
+            .unwrap_or(keep);
+        (0..free)
+            .rev()
+            .try_for_each(|number| fs::rename(self.numbered(number), self.numbered(number + 1)))?;
         let mode = self.file.metadata()?.permissions().mode();
-        self.file = File::options().create(true).append(true).mode(mode).open(&self.path)?;
+        self.file = File::options()
+            .create(true)
+            .append(true)
+            .mode(mode)
+            .open(&self.path)?;
         Ok(())
     }
 }
@@ -51,7 +68,10 @@ impl Write for LogFile {
             self.bytes = self.file.metadata()?.len();
             if self.bytes > 0 && self.bytes + length > max_bytes {
                 if let Err(error) = self.rotate(keep) {
-                    crate::cli::output::write_stderr(&format!("{} cannot be rotated: {error}\n", self.path.display()));
+                    crate::cli::output::write_stderr(&format!(
+                        "{} cannot be rotated: {error}\n",
+                        self.path.display()
+                    ));
                 }
                 self.bytes = 0;
             }
@@ -70,7 +90,10 @@ impl Write for LogFile {
 mod tests {
     use super::*;
 
-    const ROTATION: Rotation = Rotation { max_bytes: 5, keep: 2 };
+    const ROTATION: Rotation = Rotation {
+        max_bytes: 5,
+        keep: 2,
+    };
 
     #[test]
     fn the_newest_entries_are_kept_whole_and_in_order_across_restarts() {
@@ -80,7 +103,10 @@ mod tests {
             entries.for_each(|n| log.write_all(format!("{n}\n").as_bytes()).unwrap());
         }
         let read = |name| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
-        assert_eq!(["a.log.3", "a.log.2", "a.log.1", "a.log"].map(read), ["", "4\n5\n", "6\n7\n", "8\n"]);
+        assert_eq!(
+            ["a.log.3", "a.log.2", "a.log.1", "a.log"].map(read),
+            ["", "4\n5\n", "6\n7\n", "8\n"]
+        );
     }
 
     #[test]
@@ -90,6 +116,9 @@ mod tests {
         std::os::unix::fs::symlink("target", &link).unwrap();
         let mut log = LogFile::open(&link, ROTATION).unwrap();
         (0..9).for_each(|_| log.write_all(b"x\n").unwrap());
-        assert_eq!((link.is_symlink(), fs::metadata(&link).unwrap().len()), (true, 18));
+        assert_eq!(
+            (link.is_symlink(), fs::metadata(&link).unwrap().len()),
+            (true, 18)
+        );
     }
 }

@@ -45,27 +45,48 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     let context = &context.with_settings(args.settings(context)?);
     // Before anything is started, so that a signal always stops it in order.
     let mut stop = Stop::listen()?;
-    let throw_away = args.throw_away.map(|parent| ThrowAway::follow(parent, &context.repo()?)).transpose()?;
+    let throw_away = args
+        .throw_away
+        .map(|parent| ThrowAway::follow(parent, &context.repo()?))
+        .transpose()?;
     let mut config = args.config(context)?;
     let membership = Membership::new(&args, &mut config, context.settings()?)?;
     let log = log::start(&args, &config, context.settings()?.rotation())?;
     let serving = Serving::new(context.settings()?.clone(), log);
     open_files::raise_limit(&config);
-    context.settings()?.notes().iter().for_each(|note| context.note(note));
-    if let (Some(role), None, Ok(None)) = (config.role, &config.join, Cluster::role_on_disk(&config.repo)) {
+    context
+        .settings()?
+        .notes()
+        .iter()
+        .for_each(|note| context.note(note));
+    if let (Some(role), None, Ok(None)) = (
+        config.role,
+        &config.join,
+        Cluster::role_on_disk(&config.repo),
+    ) {
         let how = "join one with --join ADDR --token TOKEN";
-        context.note(&format!("note: the role {role} has no effect, as this node is in no cluster; {how}"));
+        context.note(&format!(
+            "note: the role {role} has no effect, as this node is in no cluster; {how}"
+        ));
     }
     let folder = config.repo.clone();
     let running = async {
         let node = unless_stopped(&mut stop, node::start(&args, config, context)).await?;
         // A daemon that still waits for its cluster has an API, and can be shut down by it.
-        let readying = serving.shutdown.run_until_cancelled(become_ready(&args, &node, membership, &serving, context));
-        if let Err(failure) = unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await {
+        let readying = serving
+            .shutdown
+            .run_until_cancelled(become_ready(&args, &node, membership, &serving, context));
+        if let Err(failure) =
+            unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await
+        {
             let _ = end(node, GIVE_UP_LIMIT).await;
             return Err(failure);
         }
-        let served = serving.shutdown.run_until_cancelled(serve(&node, &mut stop)).await.unwrap_or(Ok(()));
+        let served = serving
+            .shutdown
+            .run_until_cancelled(serve(&node, &mut stop))
+            .await
+            .unwrap_or(Ok(()));
         tracing::info!(requests = serving.in_flight(), "stopping");
         supervision::stopping(&serving);
         tokio::select! {
@@ -81,7 +102,10 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     outcome
 }
 
-async fn unless_stopped<T>(stop: &mut Stop, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+async fn unless_stopped<T>(
+    stop: &mut Stop,
+    step: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     tokio::select! {
         done = step => done,
         () = stop.wait() => Err(Failure::new("stopped before it was ready")),
@@ -98,7 +122,9 @@ async fn become_ready(
 ) -> Result<(), Failure> {
     let api = Api::bind(node, context).await?;
     supervision::listen(node, serving).await?;
-    let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
+    let gateway = context
+        .settings()?
+        .gateway(node.config(), args.gateway.as_deref())?;
     let gateway = crate::gateway::start(node, gateway, api.token_check(), |server, handler| {
         serving.serve_beside(server, handler, node.tasks())
     })
@@ -110,7 +136,12 @@ async fn become_ready(
     let address = api.serve(node, serving)?;
     plugins::start(node, &address, context)?;
     membership.finish(node).await?;
-    node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
+    node.tasks().spawn(
+        "join addresses",
+        cluster
+            .clone()
+            .retry_addresses(node.config().join_addresses.clone()),
+    );
     supervision::started(serving);
     ready::print(node, &address, gateway, context);
     Ok(())
@@ -134,6 +165,8 @@ async fn end(node: Node, limit: Duration) -> Result<(), Failure> {
     match tokio::time::timeout(limit, node.stop()).await {
         Ok(true) => Ok(()),
         // Acknowledged writes are on disk, so that exiting is as safe as a power cut.
-        Ok(false) | Err(_) => Err(Failure::new("the node did not stop in time; acknowledged writes are on disk")),
+        Ok(false) | Err(_) => Err(Failure::new(
+            "the node did not stop in time; acknowledged writes are on disk",
+        )),
     }
 }

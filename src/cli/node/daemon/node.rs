@@ -10,15 +10,23 @@ use crate::{
 };
 
 /// Starts the node, which does not join a cluster yet.
-pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) -> Result<Node, Failure> {
+pub(super) async fn start(
+    args: &DaemonArgs,
+    config: Config,
+    context: &Context,
+) -> Result<Node, Failure> {
     let mdns = keys::find("discovery.mdns").expect("the setting is in the table");
     let mut connectivity = context.settings()?.connectivity(&config)?;
     if let Some(profile) = &args.profile {
         connectivity.profile = profile.parse().map_err(Failure::new)?;
     }
     // A server's network belongs to its provider, who may take queries for a scan.
-    let mdns = context.settings()?.value(mdns, &config) == Value::Flag(true) && connectivity.profile != Profile::Server;
-    let (programs, space) = (context.settings()?.task_programs(&config)?, context.settings()?.metadata_space(&config));
+    let mdns = context.settings()?.value(mdns, &config) == Value::Flag(true)
+        && connectivity.profile != Profile::Server;
+    let (programs, space) = (
+        context.settings()?.task_programs(&config)?,
+        context.settings()?.metadata_space(&config),
+    );
     let handlers = Programs::new(context.settings()?, context.search(), config.repo.clone())?;
     let mut own = context.settings()?.own();
     if args.enable_gc {
@@ -56,6 +64,8 @@ pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) 
             context.note(&format!("{} {advice}", note.found));
         }
     }
-    node.notices().iter().for_each(|notice| context.note(notice));
+    node.notices()
+        .iter()
+        .for_each(|notice| context.note(notice));
     Ok(node)
 }

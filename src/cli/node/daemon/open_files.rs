@@ -12,9 +12,26 @@ const RESERVE: u64 = 512;
 
 /// Raises the soft limit as far as the hard one allows; warns if that is too low for the settings.
 pub fn raise_limit(config: &Config) {
-    let Rlimit { current: Some(soft), maximum } = getrlimit(Resource::Nofile) else { return };
-    let wanted = [maximum, platform::MAX_OPEN_FILES].into_iter().flatten().fold(WANTED, u64::min);
-    let raised = soft < wanted && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
+    let Rlimit {
+        current: Some(soft),
+        maximum,
+    } = getrlimit(Resource::Nofile)
+    else {
+        return;
+    };
+    let wanted = [maximum, platform::MAX_OPEN_FILES]
+        .into_iter()
+        .flatten()
+        .fold(WANTED, u64::min);
+    let raised = soft < wanted
+        && setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(wanted),
+                maximum,
+            },
+        )
+        .is_ok();
     let limit = if raised { wanted } else { soft };
     let needed = u64::from(config.limits.connections) + RESERVE;
     if limit < needed {

@@ -21,15 +21,36 @@ pub(super) struct ReadyOutput {
 
 impl ReadyOutput {
     fn text(&self) -> String {
-        let swarm: String = self.swarm.iter().map(|address| format!("Swarm listening on {address}\n")).collect();
-        let gateway = self.gateway.as_ref().map(|url| format!("Gateway server listening on {url}\n"));
-        format!("{swarm}API server listening on {}\n{}Daemon is ready", self.api, gateway.unwrap_or_default())
+        let swarm: String = self
+            .swarm
+            .iter()
+            .map(|address| format!("Swarm listening on {address}\n"))
+            .collect();
+        let gateway = self
+            .gateway
+            .as_ref()
+            .map(|url| format!("Gateway server listening on {url}\n"));
+        format!(
+            "{swarm}API server listening on {}\n{}Daemon is ready",
+            self.api,
+            gateway.unwrap_or_default()
+        )
     }
 }
 
 pub(super) fn print(node: &Node, api: &Multiaddr, gateway: Option<String>, context: &Context) {
-    let swarm = node.swarm_addresses().iter().map(ToString::to_string).collect();
-    let output = ReadyOutput { ready: true, id: node.peer_id().to_string(), swarm, api: api.to_string(), gateway };
+    let swarm = node
+        .swarm_addresses()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let output = ReadyOutput {
+        ready: true,
+        id: node.peer_id().to_string(),
+        swarm,
+        api: api.to_string(),
+        gateway,
+    };
     if let Err(failure) = context.show(&output, || output.text()) {
         // The daemon serves even when standard output is closed.
         let why = failure.text().unwrap_or("the pipe is closed");

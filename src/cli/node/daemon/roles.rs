@@ -45,11 +45,18 @@ pub async fn run(command: RoleCommand, context: &Context) -> Result<(), Failure>
     }
     let mut settings = context.settings()?.clone();
     // A preset of this role stays.
-    if settings.get("role").to_string().parse().map(RoleChoice::role) != Ok(role) {
+    if settings
+        .get("role")
+        .to_string()
+        .parse()
+        .map(RoleChoice::role)
+        != Ok(role)
+    {
         settings.read_flag("role", "--role", role.as_str())?;
     }
-    let is_alone =
-        ["cluster.join", "cluster.expect", "cluster.token_file"].iter().all(|name| settings.get(name) == Value::Unset);
+    let is_alone = ["cluster.join", "cluster.expect", "cluster.token_file"]
+        .iter()
+        .all(|name| settings.get(name) == Value::Unset);
     if role == Role::Master && is_alone && args.join.is_empty() && args.token.is_none() {
         settings.read_flag("cluster.expect", "master", "1")?;
     }

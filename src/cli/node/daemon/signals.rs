@@ -14,11 +14,20 @@ pub(in crate::cli) struct Stop {
 impl Stop {
     /// Installs the signal handlers.
     pub(in crate::cli) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot listen for signals: {e}")));
+        let listen = |kind| {
+            signal(kind).map_err(|e| Failure::new(format!("cannot listen for signals: {e}")))
+        };
         Ok(Stop {
-            signals: [listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?],
+            signals: [
+                listen(SignalKind::interrupt())?,
+                listen(SignalKind::terminate())?,
+            ],
             // A handler would replace the ignored state that nohup set.
-            hangup: if platform::ignores_hangup() { None } else { Some(listen(SignalKind::hangup())?) },
+            hangup: if platform::ignores_hangup() {
+                None
+            } else {
+                Some(listen(SignalKind::hangup())?)
+            },
         })
     }
 

@@ -13,8 +13,14 @@ use crate::{
 
 /// Listens on `monitor.address`, if that is set.
 pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Failure> {
-    let Some(address) = serving.options.monitor else { return Ok(()) };
-    let failed = |error| Failure::new(format!("cannot listen on {address}: {error}; see the setting monitor.address"));
+    let Some(address) = serving.options.monitor else {
+        return Ok(());
+    };
+    let failed = |error| {
+        Failure::new(format!(
+            "cannot listen on {address}: {error}; see the setting monitor.address"
+        ))
+    };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     tracing::info!(%address, "serving /health, /ready, /settled and /metrics");
@@ -24,7 +30,10 @@ pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Fa
 
 /// The API answers. systemd must not wait for the cluster: the other masters may be started only after this one.
 pub(super) fn api_is_up() {
-    notify(&[NotifyState::Ready, NotifyState::Status("Waiting for the cluster")]);
+    notify(&[
+        NotifyState::Ready,
+        NotifyState::Status("Waiting for the cluster"),
+    ]);
 }
 
 /// The daemon has joined its cluster, or has none.
@@ -35,7 +44,10 @@ pub(super) fn started(serving: &Serving) {
 
 pub(super) fn stopping(serving: &Serving) {
     serving.readiness.stopping();
-    notify(&[NotifyState::Stopping, NotifyState::Status("Finishing requests")]);
+    notify(&[
+        NotifyState::Stopping,
+        NotifyState::Status("Finishing requests"),
+    ]);
 }
 
 fn notify(state: &[NotifyState<'_>]) {

@@ -54,7 +54,8 @@ pub struct Member {
 impl Member {
     /// The URL of its gateway.
     pub fn gateway(&self) -> Result<String, String> {
-        std::fs::read_to_string(self.repo.join("gateway")).map_err(|e| format!("{} has no gateway: {e}", self.name))
+        std::fs::read_to_string(self.repo.join("gateway"))
+            .map_err(|e| format!("{} has no gateway: {e}", self.name))
     }
 }
 
@@ -75,13 +76,27 @@ pub struct Daemons {
 impl Daemons {
     /// An empty cluster, whose repos will be in `folder`.
     pub fn new(folder: PathBuf, reporter: Reporter, timeout: Option<Duration>) -> Daemons {
-        let namespace = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
+        let namespace = folder
+            .file_name()
+            .map(|n| n.to_string_lossy().into_owned())
+            .unwrap_or_default();
         let binary = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("ipfs-kit"));
-        Daemons { folder, reporter, binary, namespace, timeout, members: Vec::new() }
+        Daemons {
+            folder,
+            reporter,
+            binary,
+            namespace,
+            timeout,
+            members: Vec::new(),
+        }
     }
 
     /// Starts a daemon and waits until it is ready; `join` is an address, a token and a role.
-    pub async fn start(&mut self, name: &'static str, join: Option<(&str, &str, &str)>) -> Result<&Member, String> {
+    pub async fn start(
+        &mut self,
+        name: &'static str,
+        join: Option<(&str, &str, &str)>,
+    ) -> Result<&Member, String> {
         self.start_at(name, ANY_PORT, join).await
     }
 
@@ -106,27 +121,50 @@ impl Daemons {
         let repo = self.folder.join(name);
         let mut command = Command::new(&self.binary);
         command.arg("--repo").arg(&repo).arg("daemon");
-        command.args(["--api", "127.0.0.1:0", "--swarm", swarm, "--dht-namespace", &self.namespace]);
+        command.args([
+            "--api",
+            "127.0.0.1:0",
+            "--swarm",
+            swarm,
+            "--dht-namespace",
+            &self.namespace,
+        ]);
         command.args(["--gateway", "127.0.0.1:0"]);
         command.args(["--throw-away", &std::process::id().to_string()]);
         if let Some((address, token, role)) = join {
             command.args(["--join", address, "--token", token, "--role", role]);
-            command.args(["--timeout", &format!("{}ms", self.timeout.unwrap_or_default().as_millis())]);
+            command.args([
+                "--timeout",
+                &format!("{}ms", self.timeout.unwrap_or_default().as_millis()),
+            ]);
         }
         isolate(&mut command);
         command.env("IPFS_KIT_NODE_NAME", name);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
         // A process group of its own: Ctrl-C reaches only the demo, which stops the daemons in order.
         command.process_group(0);
-        let mut child = command.spawn().map_err(|e| format!("cannot start {name}: {e}"))?;
+        let mut child = command
+            .spawn()
+            .map_err(|e| format!("cannot start {name}: {e}"))?;
 
         let log = Arc::new(Mutex::new(VecDeque::new()));
         let (ready, became_ready) = oneshot::channel();
-        let (out, err) = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| format!("{name} has no output"))?;
+        let (out, err) = child
+            .stdout
+            .take()
+            .zip(child.stderr.take())
+            .ok_or_else(|| format!("{name} has no output"))?;
         listen(BufReader::new(out), log.clone(), Some(ready));
         let logging = listen(BufReader::new(err), log.clone(), None);
         let failed = |log: &Arc<Mutex<VecDeque<String>>>, why: &str| {
-            let lines: Vec<String> = log.lock().map(|l| l.iter().cloned().collect()).unwrap_or_default();
+            let lines: Vec<String> = log
+                .lock()
+                .map(|l| l.iter().cloned().collect())
+                .unwrap_or_default();
             format!("{name} {why}\n  {}", lines.join("\n  "))
         };
         let Ok(api) = became_ready.await else {
@@ -136,7 +174,9 @@ impl Daemons {
         };
         self.reporter.progress.advance();
 
-        let client = Client::connect(&api).map_err(|e| e.to_string())?.with_timeout(None);
+        let client = Client::connect(&api)
+            .map_err(|e| e.to_string())?
+            .with_timeout(None);
         let mut watchers = JoinSet::new();
         watchers.spawn(watch_blocks(client, self.reporter.progress.clone()));
 
@@ -147,7 +187,16 @@ impl Daemons {
             progress.lose(name);
         });
 
-        let mut member = Member { name, peer: String::new(), address: String::new(), api, repo, child, log, watchers };
+        let mut member = Member {
+            name,
+            peer: String::new(),
+            address: String::new(),
+            api,
+            repo,
+            child,
+            log,
+            watchers,
+        };
         let id = ask(&self.binary, &member.api, &["id"]).await?;
         member.peer = text(&id, "id")?;
         member.address = id["addresses"]
@@ -156,7 +205,13 @@ impl Daemons {
             .flatten()
             .filter_map(Value::as_str)
             .find(|a| a.contains("/ip4/127.0.0.1/tcp/"))
-            .map(|a| if a.contains("/p2p/") { a.to_owned() } else { format!("{a}/p2p/{}", member.peer) })
+            .map(|a| {
+                if a.contains("/p2p/") {
+                    a.to_owned()
+                } else {
+                    format!("{a}/p2p/{}", member.peer)
+                }
+            })
             .ok_or_else(|| format!("{name} has no loopback address"))?;
         self.members.push(member);
         self.members.last().ok_or_else(|| "no member".into())
@@ -164,7 +219,10 @@ impl Daemons {
 
     /// The daemon with that name.
     pub fn named(&self, name: &str) -> Result<&Member, String> {
-        self.members.iter().find(|m| m.name == name).ok_or_else(|| format!("{name} does not run"))
+        self.members
+            .iter()
+            .find(|m| m.name == name)
+            .ok_or_else(|| format!("{name} does not run"))
     }
 
     /// The demo's name for a peer.
@@ -177,7 +235,9 @@ impl Daemons {
 
     /// Runs a command of this binary against a daemon and returns its JSON.
     pub async fn ask(&self, name: &str, args: &[&str]) -> Result<Value, String> {
-        self.reporter.progress.wait_for(format!("'{}' on {name}", args.join(" ")));
+        self.reporter
+            .progress
+            .wait_for(format!("'{}' on {name}", args.join(" ")));
         ask(&self.binary, &self.named(name)?.api, args).await
     }
 
@@ -210,34 +270,59 @@ impl Daemons {
                 Ok(answer) => answer.to_string(),
                 Err(why) => why,
             };
-            self.reporter.progress.wait_for(format!("{what}; the last answer of {name} was: {last}"));
+            self.reporter
+                .progress
+                .wait_for(format!("{what}; the last answer of {name} was: {last}"));
             tokio::time::sleep(POLL_PAUSE).await;
         }
     }
 
     /// Runs a command against a daemon and returns its raw output.
     pub async fn ask_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
-        self.reporter.progress.wait_for(format!("'{}' on {name}", args.join(" ")));
+        self.reporter
+            .progress
+            .wait_for(format!("'{}' on {name}", args.join(" ")));
         run(&self.binary, &self.named(name)?.api, args).await
     }
 
     /// Reads a daemon's events from now on. It keeps them for its dashboard only while they have a reader.
     pub async fn follow_events(&mut self, name: &str) -> Result<(), String> {
-        self.reporter.progress.wait_for(format!("the events of {name}"));
-        let member = self.members.iter_mut().find(|m| m.name == name).ok_or_else(|| format!("{name} does not run"))?;
+        self.reporter
+            .progress
+            .wait_for(format!("the events of {name}"));
+        let member = self
+            .members
+            .iter_mut()
+            .find(|m| m.name == name)
+            .ok_or_else(|| format!("{name} does not run"))?;
 
-        let client = Client::connect(&member.api).map_err(|e| e.to_string())?.with_timeout(None);
-        let mut events = client.get_bytes("/api/v1/events").await.map_err(|e| e.to_string())?;
-        member.watchers.spawn(async move { while let Ok(Some(_)) = events.next().await {} });
+        let client = Client::connect(&member.api)
+            .map_err(|e| e.to_string())?
+            .with_timeout(None);
+        let mut events = client
+            .get_bytes("/api/v1/events")
+            .await
+            .map_err(|e| e.to_string())?;
+        member
+            .watchers
+            .spawn(async move { while let Ok(Some(_)) = events.next().await {} });
         Ok(())
     }
 
     /// Kills a daemon outright, as a power cut would.
     pub async fn kill(&mut self, name: &str) -> Result<Member, String> {
-        let at = self.members.iter().position(|m| m.name == name).ok_or_else(|| format!("{name} does not run"))?;
+        let at = self
+            .members
+            .iter()
+            .position(|m| m.name == name)
+            .ok_or_else(|| format!("{name} does not run"))?;
         let mut member = self.members.remove(at);
         member.watchers.abort_all();
-        member.child.kill().await.map_err(|e| format!("cannot kill {name}: {e}"))?;
+        member
+            .child
+            .kill()
+            .await
+            .map_err(|e| format!("cannot kill {name}: {e}"))?;
         Ok(member)
     }
 
@@ -257,12 +342,19 @@ impl Daemons {
     /// Stops all daemons at the same time; those that do not stop in time are killed.
     pub async fn end(&mut self) {
         for member in &self.members {
-            if let Some(pid) = member.child.id().and_then(|pid| rustix::process::Pid::from_raw(pid as i32)) {
+            if let Some(pid) = member
+                .child
+                .id()
+                .and_then(|pid| rustix::process::Pid::from_raw(pid as i32))
+            {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
             }
         }
         let ends = self.members.iter_mut().map(async |member| {
-            if tokio::time::timeout(STOP, member.child.wait()).await.is_err() {
+            if tokio::time::timeout(STOP, member.child.wait())
+                .await
+                .is_err()
+            {
                 let _ = member.child.kill().await;
             }
         });
@@ -273,7 +365,10 @@ impl Daemons {
     /// A command against a daemon, to be pasted into a shell.
     pub fn shell_command(&self, name: &str, rest: &str) -> String {
         let api = self.named(name).map(|m| m.api.clone()).unwrap_or_default();
-        format!("{} --api-url {api} {rest}", quoted(&self.binary.to_string_lossy()))
+        format!(
+            "{} --api-url {api} {rest}",
+            quoted(&self.binary.to_string_lossy())
+        )
     }
 }
 
@@ -294,19 +389,26 @@ async fn watch_blocks(client: Client, progress: Progress) {
 /// Quotes a word for a shell.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:,=@%".contains(c);
-    if word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    if word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 async fn ask(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Value, String> {
     let mut all = args.to_vec();
     all.extend(["--format", "json"]);
     let out = run(binary, api, &all).await?;
-    serde_json::from_slice(&out).map_err(|e| format!("'{}' did not answer with JSON: {e}", args.join(" ")))
+    serde_json::from_slice(&out)
+        .map_err(|e| format!("'{}' did not answer with JSON: {e}", args.join(" ")))
 }
 
 /// Hides the user's own settings from the demo's nodes.
 fn isolate(command: &mut Command) {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {
+    for (name, _) in
+        std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_"))
+    {
         command.env_remove(name);
     }
     command.env(FILE_VARIABLE, "/dev/null");
@@ -317,18 +419,31 @@ async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, Stri
     isolate(&mut command);
     // Its pushes leave nothing in the user's cache.
     command.env("XDG_CACHE_HOME", "/dev/null");
-    command.args(["--api-url", api, "--timeout", COMMAND_TIMEOUT]).args(args).stdin(Stdio::null()).kill_on_drop(true);
+    command
+        .args(["--api-url", api, "--timeout", COMMAND_TIMEOUT])
+        .args(args)
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
     let shown = args.join(" ");
-    let out = command.output().await.map_err(|e| format!("cannot run '{shown}': {e}"))?;
+    let out = command
+        .output()
+        .await
+        .map_err(|e| format!("cannot run '{shown}': {e}"))?;
     if out.status.success() {
         return Ok(out.stdout);
     }
-    Err(format!("'{shown}' failed: {}", String::from_utf8_lossy(&out.stderr).trim()))
+    Err(format!(
+        "'{shown}' failed: {}",
+        String::from_utf8_lossy(&out.stderr).trim()
+    ))
 }
 
 /// The text under `key`, or an error that names it.
 pub fn text(value: &Value, key: &str) -> Result<String, String> {
-    value[key].as_str().map(str::to_owned).ok_or_else(|| format!("the answer has no '{key}': {value}"))
+    value[key]
+        .as_str()
+        .map(str::to_owned)
+        .ok_or_else(|| format!("the answer has no '{key}': {value}"))
 }
 
 /// The items of the list under `key`.
@@ -375,8 +490,15 @@ mod tests {
 
     #[test]
     fn a_shell_reads_back_what_was_quoted() {
-        for word in ["/usr/bin/ipfs-kit", "/my tools/ipfs-kit", "/it's/$HOME/`x`/\"y\"", "ä b"] {
-            let out = std::process::Command::new("sh").args(["-c", &format!("printf %s {}", quoted(word))]).output();
+        for word in [
+            "/usr/bin/ipfs-kit",
+            "/my tools/ipfs-kit",
+            "/it's/$HOME/`x`/\"y\"",
+            "ä b",
+        ] {
+            let out = std::process::Command::new("sh")
+                .args(["-c", &format!("printf %s {}", quoted(word))])
+                .output();
             assert_eq!(String::from_utf8(out.unwrap().stdout).unwrap(), word);
         }
         assert_eq!(quoted("/usr/bin/ipfs-kit"), "/usr/bin/ipfs-kit");

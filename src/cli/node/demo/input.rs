@@ -40,7 +40,10 @@ impl Input {
 
         let mut root = Cli::command().disable_help_subcommand(true);
         root.build();
-        for command in root.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
+        for command in root
+            .get_subcommands_mut()
+            .filter(|command| !command.is_hide_set())
+        {
             let file = folder.join(format!("{}.txt", command.get_name()));
             fs::write(file, command.render_long_help().to_string()).map_err(cannot_write)?;
         }
@@ -49,8 +52,15 @@ impl Input {
 
     /// The path of the first file in the folder, or the name of a single file.
     pub fn first_file(&self) -> Result<&str, String> {
-        let folder = self.path.parent().filter(|_| self.path.is_file()).unwrap_or(&self.path);
-        let first = self.files.iter().find_map(|file| file.strip_prefix(folder).ok()?.to_str());
+        let folder = self
+            .path
+            .parent()
+            .filter(|_| self.path.is_file())
+            .unwrap_or(&self.path);
+        let first = self
+            .files
+            .iter()
+            .find_map(|file| file.strip_prefix(folder).ok()?.to_str());
         first.ok_or_else(|| format!("no file in {} has a UTF-8 name", self.path.display()))
     }
 }

@@ -51,7 +51,10 @@ pub struct DemoArgs {
 /// Runs the demo; the exit code is 0 only when every step went well.
 pub fn run(args: DemoArgs, common: &Common) -> ExitCode {
     // One thread: a daemon ends with the thread that started it, and this one lasts as long as the process.
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(e) => {
             eprintln!("demo: cannot start: {e}");
@@ -143,7 +146,12 @@ impl DemoFiles {
     fn full_disk(&self) -> Option<String> {
         let disk = rustix::fs::statvfs(&self.folder).ok()?;
         let is_full = disk.f_blocks > 0 && disk.f_bavail * disk.f_frsize < MIN_FREE_BYTES;
-        is_full.then(|| format!("the disk of {} is full; free some space, or set TMPDIR", self.folder.display()))
+        is_full.then(|| {
+            format!(
+                "the disk of {} is full; free some space, or set TMPDIR",
+                self.folder.display()
+            )
+        })
     }
 
     async fn disk_fills(&self) -> String {
@@ -159,14 +167,20 @@ impl DemoFiles {
         if let Some(path) = &path
             && !path.exists()
         {
-            return Err(format!("{} does not exist; give a file or folder to work on", path.display()));
+            return Err(format!(
+                "{} does not exist; give a file or folder to work on",
+                path.display()
+            ));
         }
 
         let found = match path {
             Some(path) => {
                 let found = Input::read(&path)?;
                 if found.is_none() {
-                    eprintln!("demo: {} has no files; using the help of all commands instead", path.display());
+                    eprintln!(
+                        "demo: {} has no files; using the help of all commands instead",
+                        path.display()
+                    );
                 }
                 found
             }
@@ -174,13 +188,18 @@ impl DemoFiles {
             None => None,
         };
 
-        let name = format!("ipfs-kit-demo-{}", data_encoding::HEXLOWER.encode(&crate::base::random::bytes::<4>()));
+        let name = format!(
+            "ipfs-kit-demo-{}",
+            data_encoding::HEXLOWER.encode(&crate::base::random::bytes::<4>())
+        );
         let folder = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&folder).map_err(|e| format!("cannot make {}: {e}", folder.display()))?;
+        std::fs::create_dir_all(&folder)
+            .map_err(|e| format!("cannot make {}: {e}", folder.display()))?;
 
         let input = match found {
             Some(input) => input,
-            None => Input::manual(&folder.join("manual")).inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?,
+            None => Input::manual(&folder.join("manual"))
+                .inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?,
         };
         Ok(DemoFiles { folder, input })
     }

@@ -30,7 +30,9 @@ pub fn read_text(files: &[PathBuf]) -> io::Result<Vec<u8>> {
         if missing == 0 {
             break;
         }
-        File::open(file)?.take(missing as u64).read_to_end(&mut text)?;
+        File::open(file)?
+            .take(missing as u64)
+            .read_to_end(&mut text)?;
     }
     Ok(text)
 }
@@ -55,8 +57,15 @@ pub fn train(text: &[u8]) -> Option<Model> {
     }
 
     let tested = held_out.len();
-    let predicted = held_out.iter().filter(|pair| next_byte.get(&pair[0]) == Some(&pair[1])).count();
-    (tested > 0).then_some(Model { next_byte, tested, accuracy: predicted as f64 / tested as f64 })
+    let predicted = held_out
+        .iter()
+        .filter(|pair| next_byte.get(&pair[0]) == Some(&pair[1]))
+        .count();
+    (tested > 0).then_some(Model {
+        next_byte,
+        tested,
+        accuracy: predicted as f64 / tested as f64,
+    })
 }
 
 #[cfg(test)]

@@ -38,12 +38,19 @@ impl Progress {
 
     /// Returns an error message once there was no progress for `limit`.
     pub async fn stalled(&self, limit: Option<Duration>) -> String {
-        let Some(limit) = limit else { return std::future::pending().await };
+        let Some(limit) = limit else {
+            return std::future::pending().await;
+        };
 
         let mut advances = self.awaited.subscribe();
-        while tokio::time::timeout(limit, advances.changed()).await.is_ok() {}
+        while tokio::time::timeout(limit, advances.changed())
+            .await
+            .is_ok()
+        {}
 
         let awaited = self.awaited.borrow().clone();
-        format!("no progress for {limit:?} while waiting for {awaited}. On a slow machine, raise `--timeout`")
+        format!(
+            "no progress for {limit:?} while waiting for {awaited}. On a slow machine, raise `--timeout`"
+        )
     }
 }

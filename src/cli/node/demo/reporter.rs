@@ -48,13 +48,20 @@ struct DemoStep {
 impl Reporter {
     /// A reporter without steps.
     pub fn new(format: Format) -> Reporter {
-        Reporter { progress: Progress::default(), format, started: time::now(), steps: Arc::default() }
+        Reporter {
+            progress: Progress::default(),
+            format,
+            started: time::now(),
+            steps: Arc::default(),
+        }
     }
 
     /// Prints a line of progress. A closed pipe is ignored, so that the daemons are removed in any case.
     pub fn line(&self, text: &str) {
         match self.format {
-            Format::Text => drop(output::write(format!("{text}\n").as_bytes()).and_then(|()| output::flush())),
+            Format::Text => {
+                drop(output::write(format!("{text}\n").as_bytes()).and_then(|()| output::flush()))
+            }
             _ => output::write_stderr(&format!("{text}\n")),
         }
     }
@@ -64,8 +71,16 @@ impl Reporter {
         let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
         let title = format!("{}. {}", steps.len() + 1, title.as_ref());
         self.line(&format!("\n{title}"));
-        steps.push(DemoStep { title, lines: Vec::new(), took_ms: None });
-        Step { reporter: self.clone(), at: steps.len() - 1, started: time::now() }
+        steps.push(DemoStep {
+            title,
+            lines: Vec::new(),
+            took_ms: None,
+        });
+        Step {
+            reporter: self.clone(),
+            at: steps.len() - 1,
+            started: time::now(),
+        }
     }
 
     /// Prints whether every step succeeded.
@@ -74,9 +89,18 @@ impl Reporter {
             Ok(_) => self.line("\nVerdict: every step went well."),
             Err(why) => output::write_stderr(&format!("\nVerdict: FAILED: {why}\n")),
         }
-        let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let steps = self
+            .steps
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         let took_ms = self.started.elapsed().as_millis() as u64;
-        let output = DemoOutput { ok: outcome.is_ok(), error: outcome.as_ref().err().cloned(), took_ms, steps };
+        let output = DemoOutput {
+            ok: outcome.is_ok(),
+            error: outcome.as_ref().err().cloned(),
+            took_ms,
+            steps,
+        };
         // The text form was printed step by step.
         drop(context.show(&output, String::new));
     }
@@ -98,13 +122,21 @@ impl Step {
     /// Ends the step with its result.
     pub fn done(&self, line: impl AsRef<str>) {
         let line = line.as_ref();
-        self.record(line, &format!("{line} [{}]", took(self.started)), Some(self.started.elapsed().as_millis() as u64));
+        self.record(
+            line,
+            &format!("{line} [{}]", took(self.started)),
+            Some(self.started.elapsed().as_millis() as u64),
+        );
     }
 
     fn record(&self, line: &str, shown: &str, took_ms: Option<u64>) {
         self.reporter.line(&format!("   {shown}"));
         self.reporter.progress.advance();
-        let mut steps = self.reporter.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self
+            .reporter
+            .steps
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(step) = steps.get_mut(self.at) {
             step.lines.push(line.to_owned());
             step.took_ms = took_ms;
@@ -115,5 +147,9 @@ impl Step {
 /// The time since `since`, with a unit.
 pub fn took(since: Instant) -> String {
     let ms = since.elapsed().as_millis();
-    if ms < 1000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1000.0) }
+    if ms < 1000 {
+        format!("{ms} ms")
+    } else {
+        format!("{:.1} s", ms as f64 / 1000.0)
+    }
 }

@@ -32,8 +32,18 @@ impl Workload<'_> {
         let dataset = self.push_dataset(&original, &changed).await?;
         self.push_model(&dataset).await?;
 
-        self.run_job("A detached job counts the words again, in many tasks", "count-words", &original).await?;
-        self.run_job("The same job runs over the changed folder", "recount-words", &changed).await
+        self.run_job(
+            "A detached job counts the words again, in many tasks",
+            "count-words",
+            &original,
+        )
+        .await?;
+        self.run_job(
+            "The same job runs over the changed folder",
+            "recount-words",
+            &changed,
+        )
+        .await
     }
 
     async fn ask(&self, args: &[&str]) -> Result<Value, String> {
@@ -42,76 +52,166 @@ impl Workload<'_> {
 
     async fn pin(&self, cid: &str) -> Result<(), String> {
         let name = &self.input.name;
-        let step = self.daemons.reporter.step(format!("The cluster pins the content as '{name}', with two copies"));
-        self.ask(&["cluster", "pin", "add", cid, "--name", name, "--label", "from=demo", "--copies", "2"]).await?;
+        let step = self.daemons.reporter.step(format!(
+            "The cluster pins the content as '{name}', with two copies"
+        ));
+        self.ask(&[
+            "cluster",
+            "pin",
+            "add",
+            cid,
+            "--name",
+            name,
+            "--label",
+            "from=demo",
+            "--copies",
+            "2",
+        ])
+        .await?;
 
         let has_copies = |pin: &Value| pin["complete"].as_u64() >= Some(2);
-        let pin = self.daemons.poll(self.master, &["cluster", "pin", "status", cid], "two copies", has_copies).await?;
+        let pin = self
+            .daemons
+            .poll(
+                self.master,
+                &["cluster", "pin", "status", cid],
+                "two copies",
+                has_copies,
+            )
+            .await?;
 
         let complete = items(&pin, "copies").filter(|copy| copy["state"] == "pinned");
-        let holders = complete.filter_map(|copy| copy["peer"].as_str()).map(|peer| self.daemons.name_of(peer));
-        step.done(format!("complete copies are on {}", Vec::from_iter(holders).join(" and ")));
+        let holders = complete
+            .filter_map(|copy| copy["peer"].as_str())
+            .map(|peer| self.daemons.name_of(peer));
+        step.done(format!(
+            "complete copies are on {}",
+            Vec::from_iter(holders).join(" and ")
+        ));
         Ok(())
     }
 
     async fn tag(&self, cid: &str) -> Result<(), String> {
-        let step = self.daemons.reporter.step(format!("{} tags it, and the leecher searches for the tag", self.master));
+        let step = self.daemons.reporter.step(format!(
+            "{} tags it, and the leecher searches for the tag",
+            self.master
+        ));
         let name = &self.input.name;
-        self.ask(&["meta", "put", cid, "--name", name, "--title", "The demo's input", "--tag", "demo"]).await?;
+        self.ask(&[
+            "meta",
+            "put",
+            cid,
+            "--name",
+            name,
+            "--title",
+            "The demo's input",
+            "--tag",
+            "demo",
+        ])
+        .await?;
 
         let has_record = |found: &Value| items(found, "records").any(|record| record["cid"] == cid);
-        self.daemons.poll(LEECHER, &["meta", "query", "tag=demo"], "the record", has_record).await?;
+        self.daemons
+            .poll(
+                LEECHER,
+                &["meta", "query", "tag=demo"],
+                "the record",
+                has_record,
+            )
+            .await?;
         step.done(format!("'tag=demo' finds {cid}"));
         Ok(())
     }
 
     async fn change_setting(&self) -> Result<(), String> {
-        let step =
-            self.daemons.reporter.step("A setting changes for the whole cluster: lost copies are replaced sooner");
-        let setting = self.ask(&["cluster", "config", "set", "pins.repair_delay", "45s"]).await?;
-        step.done(format!("pins.repair_delay is {} s since revision {}", setting["value"], setting["revision"]));
+        let step = self
+            .daemons
+            .reporter
+            .step("A setting changes for the whole cluster: lost copies are replaced sooner");
+        let setting = self
+            .ask(&["cluster", "config", "set", "pins.repair_delay", "45s"])
+            .await?;
+        step.done(format!(
+            "pins.repair_delay is {} s since revision {}",
+            setting["value"], setting["revision"]
+        ));
         Ok(())
     }
 
     /// Changes one file of a copy in the files tree. Returns the CIDs of its folder before and after that.
     async fn edit(&self, cid: &str) -> Result<[String; 2], String> {
-        let title = format!("{} copies the content into its files tree, and changes one file there", self.master);
+        let title = format!(
+            "{} copies the content into its files tree, and changes one file there",
+            self.master
+        );
         let step = self.daemons.reporter.step(title);
         let folder = format!("/{}", self.input.name);
         let file = format!("{folder}/{}", self.input.first_file()?);
 
-        let copy = if self.input.path.is_file() { &file } else { &folder };
-        self.ask(&["files", "cp", "--parents", &format!("/ipfs/{cid}"), copy]).await?;
+        let copy = if self.input.path.is_file() {
+            &file
+        } else {
+            &folder
+        };
+        self.ask(&["files", "cp", "--parents", &format!("/ipfs/{cid}"), copy])
+            .await?;
         let original = text(&self.ask(&["files", "stat", &folder]).await?, "cid")?;
 
         let line = self.write_file("line.txt", ADDED_LINE)?;
         let size = self.ask(&["files", "stat", &file]).await?["size"].to_string();
-        self.ask(&["files", "write", "--offset", &size, &file, &line]).await?;
+        self.ask(&["files", "write", "--offset", &size, &file, &line])
+            .await?;
         let changed = text(&self.ask(&["files", "stat", &folder]).await?, "cid")?;
 
-        step.done(format!("{file:?} has another line, and {folder} is now {changed}"));
+        step.done(format!(
+            "{file:?} has another line, and {folder} is now {changed}"
+        ));
         Ok([original, changed])
     }
 
     /// Returns the reference of the first version.
     async fn push_dataset(&self, original: &str, changed: &str) -> Result<String, String> {
-        let step = self.daemons.reporter.step("Both states of the folder become versions of a dataset");
+        let step = self
+            .daemons
+            .reporter
+            .step("Both states of the folder become versions of a dataset");
         let name = &self.input.name;
 
-        let first = self.ask(&["dataset", "push", name, original, "--message", "The original files"]).await?;
+        let first = self
+            .ask(&[
+                "dataset",
+                "push",
+                name,
+                original,
+                "--message",
+                "The original files",
+            ])
+            .await?;
         let reference = text(&first, "reference")?;
         step.say(format!("{reference} is {original}"));
 
-        let second = self.ask(&["dataset", "push", name, changed, "--message", "Add a line to one file"]).await?;
+        let second = self
+            .ask(&[
+                "dataset",
+                "push",
+                name,
+                changed,
+                "--message",
+                "Add a line to one file",
+            ])
+            .await?;
         step.done(format!("{} is {changed}", text(&second, "reference")?));
         Ok(reference)
     }
 
     async fn push_model(&self, dataset: &str) -> Result<(), String> {
-        let title = format!("The demo trains a tiny model on the files of {dataset}: which byte follows which");
+        let title = format!(
+            "The demo trains a tiny model on the files of {dataset}: which byte follows which"
+        );
         let step = self.daemons.reporter.step(title);
 
-        let sample = model::read_text(&self.input.files).map_err(|error| format!("cannot read the input: {error}"))?;
+        let sample = model::read_text(&self.input.files)
+            .map_err(|error| format!("cannot read the input: {error}"))?;
         let Some(model) = model::train(&sample) else {
             step.done("skipped: the input is too short to train and test a model");
             return Ok(());
@@ -122,16 +222,38 @@ impl Workload<'_> {
         let accuracy = format!("accuracy={:.3}", model.accuracy);
         let size = format!("text_bytes={}", sample.len());
 
-        let mut push = vec!["model", "push", MODEL, &file, "--from", dataset, "--alias", "baseline"];
-        push.extend(["--metric", &accuracy, "--param", &size, "--message", "Predict each byte from the one before"]);
+        let mut push = vec![
+            "model", "push", MODEL, &file, "--from", dataset, "--alias", "baseline",
+        ];
+        push.extend([
+            "--metric",
+            &accuracy,
+            "--param",
+            &size,
+            "--message",
+            "Predict each byte from the one before",
+        ]);
         let version = text(&self.ask(&push).await?, "reference")?;
-        step.done(format!("{version} has {accuracy} on {} held-out bytes", model.tested));
+        step.done(format!(
+            "{version} has {accuracy} on {} held-out bytes",
+            model.tested
+        ));
         Ok(())
     }
 
     async fn run_job(&self, title: &str, name: &str, folder: &str) -> Result<(), String> {
         let step = self.daemons.reporter.step(title);
-        let run = ["job", "run", "word-count", "--over", folder, "--name", name, "--reuse", "--detach"];
+        let run = [
+            "job",
+            "run",
+            "word-count",
+            "--over",
+            folder,
+            "--name",
+            name,
+            "--reuse",
+            "--detach",
+        ];
         let id = text(&self.ask(&run).await?, "id")?;
         step.say(format!("job {id}"));
 
@@ -143,21 +265,36 @@ impl Workload<'_> {
             }
             job["state"] != "pending" && job["state"] != "running"
         };
-        let job = self.daemons.poll(self.master, &["job", "status", &id], "the job's end", has_ended).await?;
+        let job = self
+            .daemons
+            .poll(
+                self.master,
+                &["job", "status", &id],
+                "the job's end",
+                has_ended,
+            )
+            .await?;
         if job["state"] != "completed" {
             let reason = job["error"].as_str().unwrap_or("no reason given");
-            return Err(format!("job {id} ended as {}: {reason}", text(&job, "state")?));
+            return Err(format!(
+                "job {id} ended as {}: {reason}",
+                text(&job, "state")?
+            ));
         }
 
         let results = text(&job, "cid")?;
-        step.done(format!("{} of {} results were reused; all are in {results}", job["reused"], job["entries"]));
+        step.done(format!(
+            "{} of {} results were reused; all are in {results}",
+            job["reused"], job["entries"]
+        ));
         Ok(())
     }
 
     /// Writes a file into the demo's folder, and returns its path.
     fn write_file(&self, name: &str, content: &str) -> Result<String, String> {
         let path = self.daemons.folder.join(name);
-        fs::write(&path, content).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        fs::write(&path, content)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
         Ok(path.to_string_lossy().into_owned())
     }
 }

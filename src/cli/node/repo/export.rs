@@ -74,8 +74,9 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
         return Err(Failure::new(super::KEYS_STAY));
     }
     let id = node.client().id().await?.id;
-    let peer: PeerId =
-        id_text::decode(&id).map_err(|_| ClientError::Malformed { reason: format!("its id is {id:?}") })?;
+    let peer: PeerId = id_text::decode(&id).map_err(|_| ClientError::Malformed {
+        reason: format!("its id is {id:?}"),
+    })?;
     let progress = Progress::new(context, args.progress, "exported", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let writer = ExportWriter::begin(&args.dir).map_err(ClientError::from)?;
@@ -83,7 +84,11 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let written = client.export_content(writer, |bytes| progress.bytes(bytes));
     let (mut writer, done) = written.await?;
     drop(progress);
-    let keys = if args.with_keys { writer.keys(&repo).map_err(ClientError::from)? } else { Vec::new() };
+    let keys = if args.with_keys {
+        writer.keys(&repo).map_err(ClientError::from)?
+    } else {
+        Vec::new()
+    };
     writer.finish(&peer, &done).map_err(ClientError::from)?;
     node.close().await;
 
@@ -117,12 +122,19 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     if losses.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(format!("{}; all else is in the export", losses.join("; "))))
+    Err(Failure::new(format!(
+        "{}; all else is in the export",
+        losses.join("; ")
+    )))
 }
 
 impl ExportOutput {
     fn text(&self, with_keys: bool) -> String {
-        let mut text = format!("exported {} to {}", totals(self.blocks, self.bytes, self.pins, &self.state), self.path);
+        let mut text = format!(
+            "exported {} to {}",
+            totals(self.blocks, self.bytes, self.pins, &self.state),
+            self.path
+        );
         if with_keys {
             text.push_str("\nkeys: self");
             text.extend(self.keys.iter().map(|name| format!(", {name}")));

@@ -5,7 +5,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{Context, Failure, Item, Listing, Need, json_help, node::tier::warn_of_versioned_tiers, reach},
+    cli::{
+        Context, Failure, Item, Listing, Need, json_help, node::tier::warn_of_versioned_tiers,
+        reach,
+    },
     http::model::repo::GcLine,
 };
 

@@ -120,14 +120,22 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         return Err(Failure::new(KEYS_STAY));
     }
     let mut left = Vec::new();
-    let keys = if args.with_keys { import_keys(&from, &repo, &mut left)? } else { Vec::new() };
+    let keys = if args.with_keys {
+        import_keys(&from, &repo, &mut left)?
+    } else {
+        Vec::new()
+    };
     for left in &left {
         report_skipped(left);
     }
     let mut lost = !left.is_empty();
     let has_state = matches!(&from, ImportFrom::Export(dir) if dir.join(STATE_FILE).exists());
-    let request =
-        ImportRequest { from, files_to: args.files_to, without_files: args.without_files, keys_taken: args.with_keys };
+    let request = ImportRequest {
+        from,
+        files_to: args.files_to,
+        without_files: args.without_files,
+        keys_taken: args.with_keys,
+    };
     let progress = Progress::new(context, args.progress, "brought", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut events = client.repo_import(&request).await?;
@@ -154,10 +162,15 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     node.close().await;
 
     let is_state_ignored = has_state && state.is_none();
-    let ImportedState { counts, mut warnings } = state.unwrap_or_default();
+    let ImportedState {
+        counts,
+        mut warnings,
+    } = state.unwrap_or_default();
     if is_state_ignored {
         let what = "metadata, datasets, models, pin requests and names";
-        warnings.push(format!("the daemon is too old to import {what}; upgrade it, and import again"));
+        warnings.push(format!(
+            "the daemon is too old to import {what}; upgrade it, and import again"
+        ));
     }
     for warning in &warnings {
         output::write_stderr(&format!("warning: {warning}\n"));
@@ -181,14 +194,19 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     };
     context.show(&output, || output.text())?;
     if lost {
-        return Err(Failure::new("some items could not be imported; they are listed above"));
+        return Err(Failure::new(
+            "some items could not be imported; they are listed above",
+        ));
     }
     Ok(())
 }
 
 impl ImportOutput {
     fn text(&self) -> String {
-        let mut out = format!("imported {}", totals(self.blocks, self.bytes, self.pins_brought, &self.state));
+        let mut out = format!(
+            "imported {}",
+            totals(self.blocks, self.bytes, self.pins_brought, &self.state)
+        );
         if self.pins_here > 0 {
             out.push_str(&format!("; {} pins were here already", self.pins_here));
         }
@@ -209,22 +227,34 @@ impl ImportOutput {
 }
 
 fn report_skipped(left: &Skipped) {
-    output::write_stderr(&format!("left behind: {} {}: {}\n", left.what, left.name, left.reason));
+    output::write_stderr(&format!(
+        "left behind: {} {}: {}\n",
+        left.what, left.name, left.reason
+    ));
 }
 
 /// The source of the import; `--from-kubo` is an address unless it is an existing folder.
 fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
-    let whole = |dir: &Path| dir.canonicalize().map_err(|e| Failure::from(ClientError::file(dir, &e)));
+    let whole = |dir: &Path| {
+        dir.canonicalize()
+            .map_err(|e| Failure::from(ClientError::file(dir, &e)))
+    };
     let Some(kubo) = &args.from_kubo else {
-        return Ok(ImportFrom::Export(whole(args.dir.as_deref().unwrap_or(Path::new(".")))?));
+        return Ok(ImportFrom::Export(whole(
+            args.dir.as_deref().unwrap_or(Path::new(".")),
+        )?));
     };
     if kubo.is_dir() {
         // Kubo's references begin at the folder that the repo lies in by its name, which may be that of a link.
         let named = !kubo.components().any(|part| part == Component::ParentDir);
         let absolute = std::path::absolute(kubo).ok().filter(|_| named);
-        return Ok(ImportFrom::KuboFolder(absolute.map_or_else(|| whole(kubo), Ok)?));
+        return Ok(ImportFrom::KuboFolder(
+            absolute.map_or_else(|| whole(kubo), Ok)?,
+        ));
     }
-    let address = kubo.to_str().filter(|address| config::address::api(address).is_ok());
+    let address = kubo
+        .to_str()
+        .filter(|address| config::address::api(address).is_ok());
     match address {
         Some(address) => Ok(ImportFrom::KuboApi(address.to_owned())),
         None => Err(Failure::new(format!(
@@ -271,12 +301,18 @@ fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
 }
 
 /// Imports the named keys and returns their names.
-fn import_keys(from: &ImportFrom, repo: &Path, left: &mut Vec<Skipped>) -> Result<Vec<String>, Failure> {
+fn import_keys(
+    from: &ImportFrom,
+    repo: &Path,
+    left: &mut Vec<Skipped>,
+) -> Result<Vec<String>, Failure> {
     let keys = match from {
         // The import reports the keys that it skips.
         ImportFrom::KuboApi(_) => return Ok(Vec::new()),
         ImportFrom::KuboFolder(dir) => {
-            let (keys, bad) = KuboKeys::open(dir).and_then(|keys| keys.named()).map_err(ClientError::from)?;
+            let (keys, bad) = KuboKeys::open(dir)
+                .and_then(|keys| keys.named())
+                .map_err(ClientError::from)?;
             left.extend(bad);
             keys
         }
@@ -293,7 +329,11 @@ fn import_keys(from: &ImportFrom, repo: &Path, left: &mut Vec<Skipped>) -> Resul
     for (name, key) in keys {
         match ours.put(&name, &key) {
             Ok(_) => names.push(name),
-            Err(error) => left.push(Skipped { what: "key".into(), name, reason: error.to_string() }),
+            Err(error) => left.push(Skipped {
+                what: "key".into(),
+                name,
+                reason: error.to_string(),
+            }),
         }
     }
     Ok(names)

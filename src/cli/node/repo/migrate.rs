@@ -34,9 +34,15 @@ struct MigrateOutput {
 pub async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
     let folder = context.repo()?;
     let migrating = crate::base::spawn_blocking(move || Repo::migrate(&folder, args.to));
-    let done = migrating.await.map_err(|e| Failure::new(format!("the migration ended: {e}")))??;
+    let done = migrating
+        .await
+        .map_err(|e| Failure::new(format!("the migration ended: {e}")))??;
     let steps = done.steps.iter().map(ToString::to_string).collect();
-    let output = MigrateOutput { from: done.from, to: done.to, steps };
+    let output = MigrateOutput {
+        from: done.from,
+        to: done.to,
+        steps,
+    };
     context.show(&output, || output.text())
 }
 
@@ -45,7 +51,10 @@ impl MigrateOutput {
         let MigrateOutput { from, to, steps } = self;
         match steps.is_empty() {
             true => format!("the repo's layout is version {to} already; nothing to do"),
-            false => format!("the repo's layout went from version {from} to {to}: {}", steps.join(", ")),
+            false => format!(
+                "the repo's layout went from version {from} to {to}: {}",
+                steps.join(", ")
+            ),
         }
     }
 }

@@ -46,8 +46,7 @@ enum RepoCommand {
 }
 
 /// The error for keys of a remote node.
-const KEYS_STAY: &str =
-    "keys do not pass through the API: run this on the repo's machine, and name its folder with --repo";
+const KEYS_STAY: &str = "keys do not pass through the API: run this on the repo's machine, and name its folder with --repo";
 
 pub async fn run(args: RepoArgs, context: &Context) -> Result<(), Failure> {
     match args.command {

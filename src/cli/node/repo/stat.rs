@@ -53,22 +53,48 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let stat = node.client().repo_stat(args.size_only).await?;
     node.close().await;
-    let RepoStat { repo_size, storage_max, num_objects, repo_path, version } = stat;
+    let RepoStat {
+        repo_size,
+        storage_max,
+        num_objects,
+        repo_path,
+        version,
+    } = stat;
     let storage_max = (storage_max < u64::MAX).then_some(storage_max);
-    let more = (!args.size_only).then_some(More { num_objects, repo_path, version });
-    let output = StatOutput { repo_size, storage_max, more };
+    let more = (!args.size_only).then_some(More {
+        num_objects,
+        repo_path,
+        version,
+    });
+    let output = StatOutput {
+        repo_size,
+        storage_max,
+        more,
+    };
     context.show(&output, || output.text(args.human))
 }
 
 impl StatOutput {
     fn text(&self, human: bool) -> String {
-        let size = |bytes: u64| if human { output::bytes(bytes) } else { bytes.to_string() };
+        let size = |bytes: u64| {
+            if human {
+                output::bytes(bytes)
+            } else {
+                bytes.to_string()
+            }
+        };
         let max = self.storage_max.map_or_else(|| "no limit".to_owned(), size);
         let sizes = format!("RepoSize:   {}\nStorageMax: {max}", size(self.repo_size));
         match &self.more {
             None => sizes,
-            Some(More { num_objects, repo_path, version }) => {
-                format!("NumObjects: {num_objects}\n{sizes}\nRepoPath:   {repo_path}\nVersion:    {version}")
+            Some(More {
+                num_objects,
+                repo_path,
+                version,
+            }) => {
+                format!(
+                    "NumObjects: {num_objects}\n{sizes}\nRepoPath:   {repo_path}\nVersion:    {version}"
+                )
             }
         }
     }

@@ -43,7 +43,10 @@ impl Item for FaultReply {
 
 pub async fn run(args: VerifyArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, if args.heal { Need::Daemon } else { Need::Repo }).await?;
-    let mut lines = node.client().repo_verify(args.drop, args.heal.then_some(args.heal_timeout)).await?;
+    let mut lines = node
+        .client()
+        .repo_verify(args.drop, args.heal.then_some(args.heal_timeout))
+        .await?;
     let mut listing = Listing::new(context);
     let outcome = loop {
         let VerifyLine { msg, fault, .. } = match lines.next().await {

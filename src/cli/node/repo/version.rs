@@ -21,8 +21,14 @@ struct VersionOutput {
 
 pub async fn run(VersionArgs {}: VersionArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let output = VersionOutput { version: node.client().repo_version().await? };
+    let output = VersionOutput {
+        version: node.client().repo_version().await?,
+    };
     node.close().await;
-    let before = if context.common.quiet { "" } else { "ipfs repo version " };
+    let before = if context.common.quiet {
+        ""
+    } else {
+        "ipfs repo version "
+    };
     context.show(&output, || format!("{before}fs-repo@{}", output.version))
 }

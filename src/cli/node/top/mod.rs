@@ -24,17 +24,25 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
 /// Shows the node and its cluster, updated every second.
 #[derive(Args, Debug)]
-#[command(after_help = "Keys: q quits, Tab changes between members and tasks, the arrow and page keys scroll.
+#[command(
+    after_help = "Keys: q quits, Tab changes between members and tasks, the arrow and page keys scroll.
 
 Examples:
-  ipfs-kit top")]
+  ipfs-kit top"
+)]
 pub struct TopArgs {}
 
 pub async fn run(context: &Context) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
-        return Err(Failure::new("top needs a terminal; in scripts use 'ipfs-kit cluster status --format json'"));
+        return Err(Failure::new(
+            "top needs a terminal; in scripts use 'ipfs-kit cluster status --format json'",
+        ));
     }
-    let client = reach::node(context, Need::Daemon).await?.client().clone().with_timeout(Some(REQUEST_LIMIT));
+    let client = reach::node(context, Need::Daemon)
+        .await?
+        .client()
+        .clone()
+        .with_timeout(Some(REQUEST_LIMIT));
     // A wrong address or token is an ordinary error, before the screen is taken over.
     client.id().await?;
     let (mut stop, tasks) = (Stop::listen()?, Tasks::new());
@@ -48,7 +56,10 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
     outcome.and(ratatui::try_restore()).map_err(failed)
 }
 
-async fn show(terminal: &mut DefaultTerminal, mut samples: mpsc::Receiver<sample::Sample>) -> std::io::Result<()> {
+async fn show(
+    terminal: &mut DefaultTerminal,
+    mut samples: mpsc::Receiver<sample::Sample>,
+) -> std::io::Result<()> {
     let (sender, mut input) = mpsc::channel(16);
     std::thread::spawn(move || while sender.blocking_send(event::read()).is_ok() {});
     let mut screen = Screen::default();

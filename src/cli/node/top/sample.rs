@@ -77,12 +77,20 @@ pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
     let (sender, samples) = mpsc::channel(2);
     let (node_client, node_sender) = (client.clone(), sender.clone());
     tasks.spawn("node samples", async move {
-        while node_sender.send(Sample::Node(node(&node_client).await)).await.is_ok() {
+        while node_sender
+            .send(Sample::Node(node(&node_client).await))
+            .await
+            .is_ok()
+        {
             tokio::time::sleep(INTERVAL).await;
         }
     });
     tasks.spawn("cluster samples", async move {
-        while sender.send(Sample::Cluster(cluster(&client).await)).await.is_ok() {
+        while sender
+            .send(Sample::Cluster(cluster(&client).await))
+            .await
+            .is_ok()
+        {
             tokio::time::sleep(INTERVAL).await;
         }
     });
@@ -90,7 +98,14 @@ pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
 }
 
 async fn node(client: &Client) -> Result<(Node, Traffic), ClientError> {
-    Ok((client.get_json("/status", &[]).await?, client.call_kubo("/api/v0/stats/bw", &[]).await?.json().await?))
+    Ok((
+        client.get_json("/status", &[]).await?,
+        client
+            .call_kubo("/api/v0/stats/bw", &[])
+            .await?
+            .json()
+            .await?,
+    ))
 }
 
 async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
@@ -98,7 +113,9 @@ async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
     if cluster.leader.is_some() {
         cluster.resources = list(client, "/api/v1/cluster/resources", &[]).await?;
         for state in ["running", "pending"] {
-            cluster.tasks.extend(list(client, "/api/v1/tasks", &[("state", state)]).await?);
+            cluster
+                .tasks
+                .extend(list(client, "/api/v1/tasks", &[("state", state)]).await?);
         }
     }
     Ok(cluster)

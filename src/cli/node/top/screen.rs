@@ -63,7 +63,11 @@ impl Screen {
     }
 
     pub fn change_table(&mut self) {
-        self.focus = if self.focus == Pane::Members { Pane::Tasks } else { Pane::Members };
+        self.focus = if self.focus == Pane::Members {
+            Pane::Tasks
+        } else {
+            Pane::Members
+        };
     }
 
     pub fn scroll(&mut self, rows: isize) {
@@ -74,15 +78,28 @@ impl Screen {
     pub fn draw(&mut self, frame: &mut Frame) {
         let Rect { width, height, .. } = frame.area();
         let lines = self.summary();
-        let wrapped: usize = lines.iter().map(|line| line.width() / usize::from(width.max(1)) + 1).sum();
-        let at_most = |lines: usize, share: u16| Length(lines.min(usize::from(height / share)) as u16);
+        let wrapped: usize = lines
+            .iter()
+            .map(|line| line.width() / usize::from(width.max(1)) + 1)
+            .sum();
+        let at_most =
+            |lines: usize, share: u16| Length(lines.min(usize::from(height / share)) as u16);
         let members = at_most(self.cluster.members.len() + usize::from(TABLE_FRAME), 2);
         let [summary, traffic, members, tasks, keys] =
-            Layout::vertical([at_most(wrapped, 4), Length(4), members, Fill(1), Length(1)]).areas(frame.area());
+            Layout::vertical([at_most(wrapped, 4), Length(4), members, Fill(1), Length(1)])
+                .areas(frame.area());
         frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }), summary);
         let [received, sent] = Layout::horizontal([Fill(1); 2]).areas(traffic);
-        frame.render_widget(self.chart("In", |traffic| (traffic.rate_in, traffic.total_in)).cyan(), received);
-        frame.render_widget(self.chart("Out", |traffic| (traffic.rate_out, traffic.total_out)).magenta(), sent);
+        frame.render_widget(
+            self.chart("In", |traffic| (traffic.rate_in, traffic.total_in))
+                .cyan(),
+            received,
+        );
+        frame.render_widget(
+            self.chart("Out", |traffic| (traffic.rate_out, traffic.total_out))
+                .magenta(),
+            sent,
+        );
         if self.node.role.is_some() {
             frame.render_widget(self.members(members), members);
             frame.render_widget(self.tasks(tasks), tasks);
@@ -96,9 +113,11 @@ impl Screen {
         match (&self.node_error, &self.cluster_error) {
             (Some(error), _) => ("DISCONNECTED", Color::Red, vec![error]),
             _ if self.traffic.is_empty() => ("LOADING", Color::Gray, Vec::new()),
-            _ if self.node.role.is_none() => {
-                ("RUNNING", Color::Green, vec!["In no cluster; 'ipfs-kit cluster init' creates one."])
-            }
+            _ if self.node.role.is_none() => (
+                "RUNNING",
+                Color::Green,
+                vec!["In no cluster; 'ipfs-kit cluster init' creates one."],
+            ),
             (_, Some(error)) => ("NO LEADER", Color::Red, vec![error]),
             _ if self.cluster.members.is_empty() => ("LOADING", Color::Gray, Vec::new()),
             _ if self.cluster.leader.is_none() => ("NO LEADER", Color::Red, warnings),
@@ -108,21 +127,54 @@ impl Screen {
     }
 
     fn summary(&self) -> Vec<Line<'static>> {
-        let (Node { role, uptime, peers, block_bytes }, (verdict, color, reasons)) = (&self.node, self.health());
-        let (role, up) = (role.as_deref().unwrap_or("peer"), span((uptime * 1000.0) as u64));
-        let facts = printable(&format!("  {role}   up {up}   peers {peers}   stored {}", bytes(*block_bytes)));
-        let first = Line::from(vec![format!(" {verdict} ").fg(color).reversed().bold(), facts.into()]);
+        let (
+            Node {
+                role,
+                uptime,
+                peers,
+                block_bytes,
+            },
+            (verdict, color, reasons),
+        ) = (&self.node, self.health());
+        let (role, up) = (
+            role.as_deref().unwrap_or("peer"),
+            span((uptime * 1000.0) as u64),
+        );
+        let facts = printable(&format!(
+            "  {role}   up {up}   peers {peers}   stored {}",
+            bytes(*block_bytes)
+        ));
+        let first = Line::from(vec![
+            format!(" {verdict} ").fg(color).reversed().bold(),
+            facts.into(),
+        ]);
         std::iter::once(first)
-            .chain(reasons.into_iter().map(|reason| Line::from(printable(reason)).fg(color)))
+            .chain(
+                reasons
+                    .into_iter()
+                    .map(|reason| Line::from(printable(reason)).fg(color)),
+            )
             .collect()
     }
 
-    fn chart(&self, direction: &str, rate_and_total: fn(&Traffic) -> (f64, u64)) -> Sparkline<'static> {
+    fn chart(
+        &self,
+        direction: &str,
+        rate_and_total: fn(&Traffic) -> (f64, u64),
+    ) -> Sparkline<'static> {
         let (rate, total) = self.traffic.front().map(rate_and_total).unwrap_or_default();
         Sparkline::default()
-            .block(Block::bordered().title(format!(" {direction} {}/s, total {} ", bytes(rate as u64), bytes(total))))
+            .block(Block::bordered().title(format!(
+                " {direction} {}/s, total {} ",
+                bytes(rate as u64),
+                bytes(total)
+            )))
             .direction(RenderDirection::RightToLeft)
-            .data(self.traffic.iter().map(|traffic| rate_and_total(traffic).0 as u64))
+            .data(
+                self.traffic
+                    .iter()
+                    .map(|traffic| rate_and_total(traffic).0 as u64),
+            )
     }
 
     fn members(&mut self, area: Rect) -> Table<'static> {
@@ -135,16 +187,45 @@ impl Screen {
             ("MEM FREE", Length(10)),
             ("DISK FREE", Length(10)),
         ];
-        let rows = self.cluster.members.iter().map(|member| self.member_row(member)).collect();
-        self.table(Pane::Members, format!(" Members: {} ", self.cluster.members.len()), &columns, rows, area)
+        let rows = self
+            .cluster
+            .members
+            .iter()
+            .map(|member| self.member_row(member))
+            .collect();
+        self.table(
+            Pane::Members,
+            format!(" Members: {} ", self.cluster.members.len()),
+            &columns,
+            rows,
+            area,
+        )
     }
 
     fn member_row(&self, member: &Member) -> Row<'static> {
-        let role = if self.cluster.leader.as_ref() == Some(&member.peer) { "leader" } else { &member.role };
-        let mut cells = vec![self.name(&member.peer), role.to_owned(), member.state.clone()];
-        if let Some(used) = self.cluster.resources.iter().find(|resources| resources.peer == member.peer) {
+        let role = if self.cluster.leader.as_ref() == Some(&member.peer) {
+            "leader"
+        } else {
+            &member.role
+        };
+        let mut cells = vec![
+            self.name(&member.peer),
+            role.to_owned(),
+            member.state.clone(),
+        ];
+        if let Some(used) = self
+            .cluster
+            .resources
+            .iter()
+            .find(|resources| resources.peer == member.peer)
+        {
             let load = format!("{:.1}/{}", used.load, used.cores);
-            cells.extend([used.tasks.to_string(), load, bytes(used.memory_free), bytes(used.disk_free)]);
+            cells.extend([
+                used.tasks.to_string(),
+                load,
+                bytes(used.memory_free),
+                bytes(used.disk_free),
+            ]);
         }
         row(&cells).fg(match member.state.as_str() {
             "alive" => Color::Reset,
@@ -154,9 +235,17 @@ impl Screen {
     }
 
     fn tasks(&mut self, area: Rect) -> Table<'static> {
-        let id_width = self.cluster.tasks.first().map_or(2, |task| task.id.len() as u16);
+        let id_width = self
+            .cluster
+            .tasks
+            .first()
+            .map_or(2, |task| task.id.len() as u16);
         // A part of an ID is of no use to other commands.
-        let id_width = if id_width + TASK_COLUMNS <= area.width { id_width } else { 0 };
+        let id_width = if id_width + TASK_COLUMNS <= area.width {
+            id_width
+        } else {
+            0
+        };
         let columns = [
             ("KIND", Fill(1)),
             ("STATE", Length(8)),
@@ -165,11 +254,27 @@ impl Screen {
             ("ID", Length(id_width)),
         ];
         let rows = self.cluster.tasks.iter().map(|task| {
-            let worker = task.worker.as_deref().map(|peer| self.name(peer)).unwrap_or_default();
+            let worker = task
+                .worker
+                .as_deref()
+                .map(|peer| self.name(peer))
+                .unwrap_or_default();
             let attempts = task.attempts.unwrap_or_default().to_string();
-            row(&[task.kind.clone().unwrap_or_default(), task.state.clone(), worker, attempts, task.id.clone()])
+            row(&[
+                task.kind.clone().unwrap_or_default(),
+                task.state.clone(),
+                worker,
+                attempts,
+                task.id.clone(),
+            ])
         });
-        self.table(Pane::Tasks, " Running and pending tasks ".into(), &columns, rows.collect(), area)
+        self.table(
+            Pane::Tasks,
+            " Running and pending tasks ".into(),
+            &columns,
+            rows.collect(),
+            area,
+        )
     }
 
     fn table(
@@ -180,22 +285,48 @@ impl Screen {
         rows: Vec<Row<'static>>,
         area: Rect,
     ) -> Table<'static> {
-        let hidden = rows.len().saturating_sub(area.height.saturating_sub(TABLE_FRAME).into());
+        let hidden = rows
+            .len()
+            .saturating_sub(area.height.saturating_sub(TABLE_FRAME).into());
         let offset = &mut self.offsets[pane as usize];
         *offset = hidden.min(*offset);
         let more = if *offset < hidden { " ↓ more " } else { "" };
-        let border = if self.focus == pane { Style::new() } else { Style::new().dim() };
-        Table::new(rows.into_iter().skip(*offset), columns.iter().map(|(_, width)| *width))
-            .header(Row::new(columns.iter().map(|(heading, _)| *heading)).bold())
-            .block(Block::bordered().title(title).title_bottom(more).border_style(border))
+        let border = if self.focus == pane {
+            Style::new()
+        } else {
+            Style::new().dim()
+        };
+        Table::new(
+            rows.into_iter().skip(*offset),
+            columns.iter().map(|(_, width)| *width),
+        )
+        .header(Row::new(columns.iter().map(|(heading, _)| *heading)).bold())
+        .block(
+            Block::bordered()
+                .title(title)
+                .title_bottom(more)
+                .border_style(border),
+        )
     }
 
     /// A member's name; with the end of its peer ID if the name is missing or not unique.
     fn name(&self, peer: &str) -> String {
         let members = &self.cluster.members;
         let end = peer.get(peer.len().saturating_sub(6)..).unwrap_or(peer);
-        match members.iter().find(|member| member.peer == peer).and_then(|member| member.name.as_ref()) {
-            Some(name) if members.iter().filter(|other| other.name.as_ref() == Some(name)).count() == 1 => name.clone(),
+        match members
+            .iter()
+            .find(|member| member.peer == peer)
+            .and_then(|member| member.name.as_ref())
+        {
+            Some(name)
+                if members
+                    .iter()
+                    .filter(|other| other.name.as_ref() == Some(name))
+                    .count()
+                    == 1 =>
+            {
+                name.clone()
+            }
             name => format!("…{end} {}", name.map_or("", String::as_str)),
         }
     }

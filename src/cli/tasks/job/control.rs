@@ -126,33 +126,48 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
     let client = node.client();
     match command {
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
-        ControlCommand::Status { id } => show(context, &mut client.get_json(STATUS, &[("id", &id)]).await?),
+        ControlCommand::Status { id } => {
+            show(context, &mut client.get_json(STATUS, &[("id", &id)]).await?)
+        }
         ControlCommand::Wait { id, output } => {
             output.check(&[], &[])?;
             let mut job = wait(client, context, &id).await?;
             if let Some(cid) = &job.cid {
-                job.notes.extend(output.write(client, cid, &[], job.state == JobState::Completed).await?);
+                job.notes.extend(
+                    output
+                        .write(client, cid, &[], job.state == JobState::Completed)
+                        .await?,
+                );
             }
             show(context, &mut job)?;
             let why = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
             match job.state {
                 JobState::Completed => Ok(()),
-                _ => Err(Failure::new(format!("{why}; 'ipfs-kit job retry {id}' runs what is missing"))),
+                _ => Err(Failure::new(format!(
+                    "{why}; 'ipfs-kit job retry {id}' runs what is missing"
+                ))),
             }
         }
         ControlCommand::Logs { id, follow, failed } => {
             let mut logs = client.job_logs(&id, follow, failed).await?;
-            while let Some(JobLog { stage, first, text, .. }) = logs.next().await? {
+            while let Some(JobLog {
+                stage, first, text, ..
+            }) = logs.next().await?
+            {
                 for line in text.lines() {
                     output::write(
-                        (printable(&format!("{stage} {first}: {}", line.replace('\t', " "))) + "\n").as_bytes(),
+                        (printable(&format!("{stage} {first}: {}", line.replace('\t', " ")))
+                            + "\n")
+                            .as_bytes(),
                     )?;
                 }
                 output::flush()?;
             }
             Ok(())
         }
-        ControlCommand::Cancel { id } => change(client, context, "/api/v1/jobs/cancel", &[("id", &id)]).await,
+        ControlCommand::Cancel { id } => {
+            change(client, context, "/api/v1/jobs/cancel", &[("id", &id)]).await
+        }
         ControlCommand::Retry { id, from_scratch } => {
             let mut query = vec![("id", id.as_str())];
             query.extend(from_scratch.then_some(("from_scratch", "true")));
@@ -164,10 +179,15 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
 
 /// Stops at the first job that cannot be removed, and shows those before it.
 async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<(), Failure> {
-    let mut output = RmOutput { removed: Vec::new() };
+    let mut output = RmOutput {
+        removed: Vec::new(),
+    };
     let mut outcome = Ok(());
     for id in ids {
-        outcome = client.call_kubo("/api/v1/jobs/rm", &[("id", &id)]).await.map(drop);
+        outcome = client
+            .call_kubo("/api/v1/jobs/rm", &[("id", &id)])
+            .await
+            .map(drop);
         if outcome.is_err() {
             break;
         }
@@ -175,7 +195,11 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
     }
 
     if !output.removed.is_empty() {
-        let lines: Vec<_> = output.removed.iter().map(|id| format!("removed job {id}")).collect();
+        let lines: Vec<_> = output
+            .removed
+            .iter()
+            .map(|id| format!("removed job {id}"))
+            .collect();
         context.show(&output, || lines.join("\n"))?;
     }
     Ok(outcome?)
@@ -199,33 +223,61 @@ async fn change(
 async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Failure> {
     let (mut output, mut next) = (ListOutput { jobs: Vec::new() }, Some(String::new()));
     while let Some(after) = next {
-        let page: JobList = client.get_json("/api/v1/jobs", &[("state", state), ("after", &after)]).await?;
+        let page: JobList = client
+            .get_json("/api/v1/jobs", &[("state", state), ("after", &after)])
+            .await?;
         output.jobs.extend(page.jobs);
         next = page.next;
     }
-    context.show(&output, || output.jobs.iter().map(report::row).collect::<Vec<_>>().join("\n"))
+    context.show(&output, || {
+        output
+            .jobs
+            .iter()
+            .map(report::row)
+            .collect::<Vec<_>>()
+            .join("\n")
+    })
 }
 
 async fn wait(client: &Client, context: &Context, id: &str) -> Result<JobStatus, Failure> {
-    let (line, mut reporter) = (Line::new(context, "waiting for the job's end".into()), Reporter::default());
+    let (line, mut reporter) = (
+        Line::new(context, "waiting for the job's end".into()),
+        Reporter::default(),
+    );
     let waiting = async {
         let client = client.clone().with_timeout(None);
         loop {
-            match client.get_json::<JobStatus>(STATUS, &[("id", id), ("wait_ms", "1000")]).await {
+            match client
+                .get_json::<JobStatus>(STATUS, &[("id", id), ("wait_ms", "1000")])
+                .await
+            {
                 Ok(job) if job.state.has_ended() => return Ok(job),
-                Ok(JobStatus { stages, waiting, .. }) => {
+                Ok(JobStatus {
+                    stages, waiting, ..
+                }) => {
                     reporter.show(
                         context,
                         &line,
-                        JobProgress { waiting, ..JobProgress::of(&stages).unwrap_or_default() },
+                        JobProgress {
+                            waiting,
+                            ..JobProgress::of(&stages).unwrap_or_default()
+                        },
                     );
                 }
                 // The job outlives its leader, and so does the wait.
-                Err(error @ ClientError::Refused { kind: Kind::Offline | Kind::Timeout | Kind::Busy, .. }) => {
+                Err(
+                    error @ ClientError::Refused {
+                        kind: Kind::Offline | Kind::Timeout | Kind::Busy,
+                        ..
+                    },
+                ) => {
                     reporter.show(
                         context,
                         &line,
-                        JobProgress { waiting: Some(error.to_string()), ..JobProgress::default() },
+                        JobProgress {
+                            waiting: Some(error.to_string()),
+                            ..JobProgress::default()
+                        },
                     );
                     tokio::time::sleep(RETRY).await;
                 }

@@ -36,7 +36,8 @@ fn is_local(input: &str) -> bool {
 pub fn read(path: &Path) -> Result<Job, Failure> {
     let failure = |why: String| Failure::new(format!("{}: {why}", path.display()));
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     if read.map_err(|error| failure(error.to_string()))? as u64 > MAX_FILE_BYTES {
         return Err(failure("a job file has at most 1 MiB".into()));
     }
@@ -45,14 +46,26 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
         return Err(failure("it is no text in UTF-8".into()));
     }
     let mut job: Job = serde_saphyr::from_str(&text).map_err(|error| {
-        failure(printable(error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ")))
+        failure(printable(
+            error
+                .to_string()
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .trim_start_matches("error: "),
+        ))
     })?;
     for text in job.stages.iter_mut().flat_map(|stage| &mut stage.needs) {
         *text = need(text).map_err(failure)?;
     }
     let folder = Path::new(".").join(path.parent().unwrap_or(path));
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
-        *input = folder.join(&*input).components().collect::<PathBuf>().display().to_string();
+        *input = folder
+            .join(&*input)
+            .components()
+            .collect::<PathBuf>()
+            .display()
+            .to_string();
     }
     Ok(job)
 }
@@ -72,24 +85,41 @@ pub struct LocalInputs {
 
 /// Looks at the inputs that are local files or folders, before anything is added.
 pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
-    let programs = job.stages.iter().map(|stage| &stage.program).chain([&job.program]);
-    let mut folders: Vec<String> = programs.flatten().filter(|program| Path::new(program).is_dir()).cloned().collect();
+    let programs = job
+        .stages
+        .iter()
+        .map(|stage| &stage.program)
+        .chain([&job.program]);
+    let mut folders: Vec<String> = programs
+        .flatten()
+        .filter(|program| Path::new(program).is_dir())
+        .cloned()
+        .collect();
 
     let over = job.over.clone();
     let mut found = LocalInputs::default();
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         std::fs::metadata(input.as_str()).map_err(|error| {
-            Failure::new(format!("'{}' is neither a CID nor a file or folder: {error}", printable(input)))
+            Failure::new(format!(
+                "'{}' is neither a CID nor a file or folder: {error}",
+                printable(input)
+            ))
         })?;
 
         // The packing of a program's folder says itself what it leaves out.
         if let Some(at) = folders.iter().position(|folder| folder == input) {
-            found.all.extend(std::fs::canonicalize(folders.swap_remove(at)));
+            found
+                .all
+                .extend(std::fs::canonicalize(folders.swap_remove(at)));
             continue;
         }
 
         let survey = Survey::of(Path::new(input), with_hidden).await?;
-        found.notes.extend(survey.warning().map(|warning| format!("{}: {warning}", printable(input))));
+        found.notes.extend(
+            survey
+                .warning()
+                .map(|warning| format!("{}: {warning}", printable(input))),
+        );
         if *input == over {
             found.over.clone_from(&survey.roots);
         }
@@ -107,14 +137,20 @@ pub async fn add(
     with_hidden: bool,
     how: &Incremental,
 ) -> Result<(), Failure> {
-    let options = AddOptions { walk: walk_options(with_hidden), pin: false, ..AddOptions::default() };
+    let options = AddOptions {
+        walk: walk_options(with_hidden),
+        pin: false,
+        ..AddOptions::default()
+    };
     let client = client.clone().for_push();
 
     let mut added = HashMap::new();
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         if !added.contains_key(input.as_str()) {
             let paths = [PathBuf::from(input.as_str())];
-            let uploaded = client.add_incremental(&paths, &options, how, scans.remove(input.as_str()), |_| {}).await?;
+            let uploaded = client
+                .add_incremental(&paths, &options, how, scans.remove(input.as_str()), |_| {})
+                .await?;
             added.insert(input.clone(), uploaded.added.cid);
         }
         *input = added[input.as_str()].clone();

@@ -43,21 +43,41 @@ struct Merge {
 impl OutputArgs {
     /// Fails before the work if its results cannot go there. `inputs` are canonical paths; the job runs over `over`.
     pub fn check(&self, over: &[PathBuf], inputs: &[PathBuf]) -> Result<(), Failure> {
-        let Some(folder) = &self.output else { return Ok(()) };
+        let Some(folder) = &self.output else {
+            return Ok(());
+        };
         if folder.exists() && !folder.is_dir() {
-            return Err(Failure::new(format!("{} is no folder; -o names one for the results", folder.display())));
+            return Err(Failure::new(format!(
+                "{} is no folder; -o names one for the results",
+                folder.display()
+            )));
         }
 
         let real = real_path(folder).map_err(|error| failure(folder, error))?;
-        if let Some(repo) = real.ancestors().find(|folder| self.delete && is_repo(folder)) {
-            return Err(failure(folder, format!("--delete would delete files of the repo {}", repo.display())));
+        if let Some(repo) = real
+            .ancestors()
+            .find(|folder| self.delete && is_repo(folder))
+        {
+            return Err(failure(
+                folder,
+                format!("--delete would delete files of the repo {}", repo.display()),
+            ));
         }
         if let Some(input) = over.iter().find(|input| real.starts_with(input)) {
-            let why = format!("the results would mix with the input {}; choose another folder for -o", input.display());
+            let why = format!(
+                "the results would mix with the input {}; choose another folder for -o",
+                input.display()
+            );
             return Err(failure(folder, why));
         }
-        match inputs.iter().find(|input| self.delete && input.starts_with(&real)) {
-            Some(input) => Err(failure(folder, format!("--delete would delete the input {}", input.display()))),
+        match inputs
+            .iter()
+            .find(|input| self.delete && input.starts_with(&real))
+        {
+            Some(input) => Err(failure(
+                folder,
+                format!("--delete would delete the input {}", input.display()),
+            )),
             None => Ok(()),
         }
     }
@@ -70,9 +90,23 @@ impl OutputArgs {
         inputs: &[PathBuf],
         is_complete: bool,
     ) -> Result<Option<String>, Failure> {
-        let Some(folder) = &self.output else { return Ok(None) };
-        let written = write(client, cid, folder, inputs.to_vec(), self.delete && is_complete).await;
-        let others = written.map_err(|why| failure(folder, format!("{why}; 'ipfs-kit get {cid}' has the results")))?;
+        let Some(folder) = &self.output else {
+            return Ok(None);
+        };
+        let written = write(
+            client,
+            cid,
+            folder,
+            inputs.to_vec(),
+            self.delete && is_complete,
+        )
+        .await;
+        let others = written.map_err(|why| {
+            failure(
+                folder,
+                format!("{why}; 'ipfs-kit get {cid}' has the results"),
+            )
+        })?;
         if others.is_empty() {
             return Ok(None);
         }
@@ -82,14 +116,21 @@ impl OutputArgs {
             (true, false) => "--delete keeps them until the job completes",
             (true, true) => "--delete keeps hidden files and repos",
         };
-        let named = name_some(&Vec::from_iter(others.iter().map(|path| path.as_os_str().as_bytes())));
-        Ok(Some(format!("{} also has files that are no results of this run: {named}; {hint}", folder.display())))
+        let named = name_some(&Vec::from_iter(
+            others.iter().map(|path| path.as_os_str().as_bytes()),
+        ));
+        Ok(Some(format!(
+            "{} also has files that are no results of this run: {named}; {hint}",
+            folder.display()
+        )))
     }
 }
 
 /// Whether a folder is the repo of any node.
 fn is_repo(folder: &Path) -> bool {
-    ["version", "identity.key", "blocks"].iter().all(|name| folder.join(name).exists())
+    ["version", "identity.key", "blocks"]
+        .iter()
+        .all(|name| folder.join(name).exists())
 }
 
 /// The canonical form of a path whose last parts may not exist yet.
@@ -113,14 +154,26 @@ async fn write(
     let into = folder.canonicalize()?;
 
     // The folder changes only when all results are on its disk.
-    let staging = tempfile::Builder::new().prefix(".ipfs-kit-").suffix(".part").tempdir_in(&into)?;
+    let staging = tempfile::Builder::new()
+        .prefix(".ipfs-kit-")
+        .suffix(".part")
+        .tempdir_in(&into)?;
     let from = staging.path().join("results");
-    client.get(cid, &from, |_| {}).await.map_err(|error| io::Error::other(error.to_string()))?;
+    client
+        .get(cid, &from, |_| {})
+        .await
+        .map_err(|error| io::Error::other(error.to_string()))?;
 
     let merging = spawn_blocking(move || {
-        let mut merge = Merge { from, into, ..Merge::default() };
+        let mut merge = Merge {
+            from,
+            into,
+            ..Merge::default()
+        };
         merge.compare(Path::new(""))?;
-        merge.others.retain(|other| Some(other.as_os_str()) != staging.path().file_name());
+        merge
+            .others
+            .retain(|other| Some(other.as_os_str()) != staging.path().file_name());
         merge.check(inputs, deletes)?;
         merge.apply(deletes)
     });
@@ -141,13 +194,21 @@ impl Merge {
             let entry = entry?;
             let path = below.join(entry.file_name());
             let new = entry.file_type()?;
-            let old = self.into.join(&path).symlink_metadata().ok().map(|found| found.file_type());
+            let old = self
+                .into
+                .join(&path)
+                .symlink_metadata()
+                .ok()
+                .map(|found| found.file_type());
 
             if old.is_some_and(|old| old != new) {
                 self.obstacles.push(path.clone());
             }
             if is_repo(&self.into.join(&path)) {
-                return Err(io::Error::other(format!("the result {} has the name of a repo", path.display())));
+                return Err(io::Error::other(format!(
+                    "the result {} has the name of a repo",
+                    path.display()
+                )));
             }
             if new.is_dir() && old == Some(new) {
                 self.compare(&path)?;
@@ -160,15 +221,28 @@ impl Merge {
 
     fn check(&self, mut inputs: Vec<PathBuf>, deletes: bool) -> io::Result<()> {
         if deletes && self.results.is_empty() && !self.others.is_empty() {
-            return Err(io::Error::other("the job has no results, so --delete would empty the folder"));
+            return Err(io::Error::other(
+                "the job has no results, so --delete would empty the folder",
+            ));
         }
 
         // An entry of --with may be a folder around the output, such as the working folder.
         inputs.retain(|input| input.starts_with(&self.into));
         inputs.sort();
-        let is_input = |path: &Path| inputs.binary_search_by(|input| input.as_path().cmp(path)).is_ok();
-        if let Some(result) = self.results.iter().find(|result| self.into.join(result).ancestors().any(is_input)) {
-            return Err(io::Error::other(format!("the result {} would change an input of the job", result.display())));
+        let is_input = |path: &Path| {
+            inputs
+                .binary_search_by(|input| input.as_path().cmp(path))
+                .is_ok()
+        };
+        if let Some(result) = self
+            .results
+            .iter()
+            .find(|result| self.into.join(result).ancestors().any(is_input))
+        {
+            return Err(io::Error::other(format!(
+                "the result {} would change an input of the job",
+                result.display()
+            )));
         }
 
         match self.obstacles.first().filter(|_| !deletes) {
@@ -214,6 +288,10 @@ impl Merge {
         for entry in fs::read_dir(&path)? {
             self.delete(&below.join(entry?.file_name()), kept)?;
         }
-        if kept.len() == before { fs::remove_dir(path) } else { Ok(()) }
+        if kept.len() == before {
+            fs::remove_dir(path)
+        } else {
+            Ok(())
+        }
     }
 }

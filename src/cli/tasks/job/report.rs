@@ -21,25 +21,44 @@ pub struct Reporter {
 
 impl Reporter {
     pub(super) fn show(&mut self, context: &Context, line: &Line, progress: JobProgress) {
-        let JobProgress { stage, over, tasks, ended, seconds_left, waiting } = progress;
+        let JobProgress {
+            stage,
+            over,
+            tasks,
+            ended,
+            seconds_left,
+            waiting,
+        } = progress;
         if stage > self.stage.max(1) {
             line.note(context, &format!("stage {stage} runs over {over}"));
             self.stage = stage;
         }
         if let Some(why) = waiting.filter(|why| self.waiting.as_ref() != Some(why)) {
-            line.note(context, &format!("a task of the job waits: {}", printable(&why)));
+            line.note(
+                context,
+                &format!("a task of the job waits: {}", printable(&why)),
+            );
             self.waiting = Some(why);
         }
-        line.set(format!("{ended} of {tasks} tasks have ended{}", left(seconds_left)));
+        line.set(format!(
+            "{ended} of {tasks} tasks have ended{}",
+            left(seconds_left)
+        ));
     }
 }
 
 fn left(seconds: Option<u64>) -> String {
-    seconds.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default()
+    seconds
+        .map(|seconds| format!(", about {seconds} s left"))
+        .unwrap_or_default()
 }
 
 fn counted(count: usize, what: &str) -> String {
-    if count == 0 { String::new() } else { format!(", {count} {what}") }
+    if count == 0 {
+        String::new()
+    } else {
+        format!(", {count} {what}")
+    }
 }
 
 fn first_entry(task: &FailedTask) -> String {
@@ -47,34 +66,81 @@ fn first_entry(task: &FailedTask) -> String {
 }
 
 pub fn outcome(output: &JobOutput) -> String {
-    let (JobOutput { cid, entries, tasks, failed, reused, .. }, mut text) = (output, String::new());
+    let (
+        JobOutput {
+            cid,
+            entries,
+            tasks,
+            failed,
+            reused,
+            ..
+        },
+        mut text,
+    ) = (output, String::new());
     for task in failed.iter().take(MAX_FAILED) {
-        let (id, count, first) = (task.id.as_deref().unwrap_or("a task"), task.entries.len(), first_entry(task));
-        let _ = writeln!(text, "failed: {id}, with {count} entries from '{first}' on: {}", printable(&task.error));
+        let (id, count, first) = (
+            task.id.as_deref().unwrap_or("a task"),
+            task.entries.len(),
+            first_entry(task),
+        );
+        let _ = writeln!(
+            text,
+            "failed: {id}, with {count} entries from '{first}' on: {}",
+            printable(&task.error)
+        );
     }
     if failed.len() > MAX_FAILED {
-        let _ = writeln!(text, "and {} more, which --format json lists", failed.len() - MAX_FAILED);
+        let _ = writeln!(
+            text,
+            "and {} more, which --format json lists",
+            failed.len() - MAX_FAILED
+        );
     }
     let (done, reused) = (tasks - failed.len(), counted(*reused, "of them reused"));
-    let pushed = output.pushed.as_ref().map(|version| format!("pushed {version}\n")).unwrap_or_default();
-    format!("{text}{done} of {tasks} tasks completed, over {entries} entries{reused}\n{pushed}{cid}")
+    let pushed = output
+        .pushed
+        .as_ref()
+        .map(|version| format!("pushed {version}\n"))
+        .unwrap_or_default();
+    format!(
+        "{text}{done} of {tasks} tasks completed, over {entries} entries{reused}\n{pushed}{cid}"
+    )
 }
 
 fn stage(stage: &JobStage) -> String {
-    let JobStage { name, state, entries, tasks, ended, failed, reused, .. } = stage;
+    let JobStage {
+        name,
+        state,
+        entries,
+        tasks,
+        ended,
+        failed,
+        reused,
+        ..
+    } = stage;
     if *tasks == 0 {
         return format!("{name}: {}", state.name());
     }
-    let (failed, reused, left) =
-        (counted(*failed, "failed"), counted(*reused, "of them reused"), left(stage.seconds_left));
-    format!("{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}", state.name())
+    let (failed, reused, left) = (
+        counted(*failed, "failed"),
+        counted(*reused, "of them reused"),
+        left(stage.seconds_left),
+    );
+    format!(
+        "{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}",
+        state.name()
+    )
 }
 
 fn kept(job: &JobStatus) -> String {
-    let Some(until) = job.expires_ms.map(time::utc) else { return format!("until 'ipfs-kit job rm {}'", job.id) };
+    let Some(until) = job.expires_ms.map(time::utc) else {
+        return format!("until 'ipfs-kit job rm {}'", job.id);
+    };
 
     match &job.cid {
-        Some(cid) => format!("until {until}; 'ipfs-kit cluster pin add {cid}' keeps the result for longer"),
+        Some(cid) => {
+            format!("until {until}; 'ipfs-kit cluster pin add {cid}' keeps the result for longer")
+        }
         None => format!("until {until}"),
     }
 }
@@ -84,19 +150,44 @@ pub fn status(job: &JobStatus) -> String {
         ("job", job.id.clone()),
         ("name", job.name.clone()),
         ("state", job.state.name().into()),
-        ("submitted", format!("{} by {}", time::utc(job.created_ms), job.author)),
+        (
+            "submitted",
+            format!("{} by {}", time::utc(job.created_ms), job.author),
+        ),
         ("input", job.over.clone()),
     ];
     lines.extend(job.stages.iter().map(|each| ("stage", stage(each))));
-    lines.extend(job.failed.iter().map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))));
+    lines.extend(
+        job.failed
+            .iter()
+            .map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))),
+    );
     lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
     lines.extend(job.state.has_ended().then(|| ("kept", kept(job))));
-    let optional = [("waiting", &job.waiting), ("error", &job.error), ("pushed", &job.pushed), ("result", &job.cid)];
-    lines.extend(optional.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
-    lines.iter().map(|(name, text)| format!("{name:<10} {}", printable(text))).collect::<Vec<_>>().join("\n")
+    let optional = [
+        ("waiting", &job.waiting),
+        ("error", &job.error),
+        ("pushed", &job.pushed),
+        ("result", &job.cid),
+    ];
+    lines.extend(
+        optional
+            .into_iter()
+            .filter_map(|(name, text)| Some((name, text.clone()?))),
+    );
+    lines
+        .iter()
+        .map(|(name, text)| format!("{name:<10} {}", printable(text)))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 pub fn row(job: &JobStatus) -> String {
     let (state, tasks) = (job.state.name(), format!("{}/{}", job.ended, job.tasks));
-    format!("{} {state:<9} {} {tasks:>11} {}", job.id, time::utc(job.created_ms), printable(&job.name))
+    format!(
+        "{} {state:<9} {} {tasks:>11} {}",
+        job.id,
+        time::utc(job.created_ms),
+        printable(&job.name)
+    )
 }

@@ -131,9 +131,16 @@ impl RunArgs {
     fn job(self) -> Result<Job, Failure> {
         let mut names = std::collections::BTreeSet::new();
         if let Some((name, _)) = self.with.iter().find(|(name, _)| !names.insert(name)) {
-            return Err(Failure::new(format!("--with names '{name}' twice; give each entry a name of its own")));
+            return Err(Failure::new(format!(
+                "--with names '{name}' twice; give each entry a name of its own"
+            )));
         }
-        let file = self.file.as_deref().map(files::read).transpose()?.unwrap_or_default();
+        let file = self
+            .file
+            .as_deref()
+            .map(files::read)
+            .transpose()?
+            .unwrap_or_default();
         let mut job = Job {
             kind: self.kind.unwrap_or(file.kind),
             over: self.over.unwrap_or(file.over),
@@ -141,12 +148,20 @@ impl RunArgs {
             chunk: self.chunk.or(file.chunk),
             parallel: self.parallel.or(file.parallel),
             then: [file.then, self.then].concat(),
-            params: file.params.into_iter().chain(with_needs(self.params, &self.needs)).collect(),
+            params: file
+                .params
+                .into_iter()
+                .chain(with_needs(self.params, &self.needs))
+                .collect(),
             priority: self.priority.unwrap_or(file.priority),
             name: self.name.or(file.name),
             program: self.program.or(file.program),
             reduce: self.reduce.or(file.reduce),
-            glob: if self.glob.is_empty() { file.glob } else { self.glob },
+            glob: if self.glob.is_empty() {
+                file.glob
+            } else {
+                self.glob
+            },
             each: self.each || file.each,
             reuse: self.reuse.or(file.reuse),
             retries: self.retries.unwrap_or(file.retries),
@@ -165,8 +180,14 @@ impl RunArgs {
 
 /// The jobs of a member are meant for its cluster, so they do not run here merely because its daemon is down.
 fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
-    let is_lone = context.repo().is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)));
-    if !detach && (is_lone || job.parallel == Some(0)) { Need::Handlers } else { Need::Daemon }
+    let is_lone = context
+        .repo()
+        .is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)));
+    if !detach && (is_lone || job.parallel == Some(0)) {
+        Need::Handlers
+    } else {
+        Need::Daemon
+    }
 }
 
 pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
@@ -174,34 +195,81 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let incremental = upload::incremental(context, args.rehash, Default::default());
     let folder = args.output.clone();
     let program_options = args.program_options.clone();
-    let descriptions = [args.file.clone(), program_options.requirements.clone(), context.settings()?.file.clone()];
+    let descriptions = [
+        args.file.clone(),
+        program_options.requirements.clone(),
+        context.settings()?.file.clone(),
+    ];
     let mut job = args.job()?;
 
     let mut local = files::survey(&mut job, hidden).await?;
-    local.all.extend(descriptions.iter().flatten().flat_map(std::fs::canonicalize));
+    local.all.extend(
+        descriptions
+            .iter()
+            .flatten()
+            .flat_map(std::fs::canonicalize),
+    );
     folder.check(&local.over, &local.all)?;
-    local.notes.iter().for_each(|note| context.note(&format!("note: {note}")));
+    local
+        .notes
+        .iter()
+        .for_each(|note| context.note(&format!("note: {note}")));
 
     let node = reach::node(context, node_needed(&job, detach, context)).await?;
-    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
-    let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
+    let client = node
+        .client()
+        .clone()
+        .with_timeout(context.timeout_or(None))
+        .without_cid_base();
+    let (mut stop, line) = (
+        Stop::listen()?,
+        Line::new(context, "reading the input".to_owned()),
+    );
     let running = async {
-        Packer { client: &client, context, line: &line }.pack_job(&mut job, &program_options).await?;
+        Packer {
+            client: &client,
+            context,
+            line: &line,
+        }
+        .pack_job(&mut job, &program_options)
+        .await?;
         files::add(&client, &mut job, local.scans, hidden, &incremental).await?;
         if detach {
             line.set("members copy the input".into());
-            let JobStatus { id, state, error, tasks, .. } = client.post_json("/api/v1/jobs/submit", &job).await?;
+            let JobStatus {
+                id,
+                state,
+                error,
+                tasks,
+                ..
+            } = client.post_json("/api/v1/jobs/submit", &job).await?;
             if state == JobState::Failed && tasks == 0 {
-                return Err(Failure::new(format!("job {id} cannot begin: {}", error.unwrap_or_default())));
+                return Err(Failure::new(format!(
+                    "job {id} cannot begin: {}",
+                    error.unwrap_or_default()
+                )));
             }
-            return Ok(RunOutput { outcome: None, id: Some(id) });
+            return Ok(RunOutput {
+                outcome: None,
+                id: Some(id),
+            });
         }
         let mut outcome = foreground(&client, &job, context, &line).await?;
-        outcome.notes.extend(folder.write(&client, &outcome.cid, &local.all, outcome.failed.is_empty()).await?);
-        outcome.notes.iter().for_each(|note| line.note(context, &format!("note: {note}")));
+        outcome.notes.extend(
+            folder
+                .write(&client, &outcome.cid, &local.all, outcome.failed.is_empty())
+                .await?,
+        );
+        outcome
+            .notes
+            .iter()
+            .for_each(|note| line.note(context, &format!("note: {note}")));
         outcome.notes.extend(local.notes);
         context.rebase(&mut outcome.cid)?;
-        Ok(RunOutput { outcome: Some(outcome), id: None })
+        Ok(RunOutput {
+            outcome: Some(outcome),
+            id: None,
+        })
     };
     let output = tokio::select! {
         output = running => output,
@@ -212,17 +280,30 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     node.close().await;
 
     let output = output?;
-    let Some(outcome) = &output.outcome else { return context.show(&output, || output.id.clone().unwrap_or_default()) };
+    let Some(outcome) = &output.outcome else {
+        return context.show(&output, || output.id.clone().unwrap_or_default());
+    };
     context.show(&output, || report::outcome(outcome))?;
     match outcome.failed.len() {
         0 => Ok(()),
-        count => Err(Failure::new(format!("{count} of {} tasks did not complete", outcome.tasks))),
+        count => Err(Failure::new(format!(
+            "{count} of {} tasks did not complete",
+            outcome.tasks
+        ))),
     }
 }
 
-async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) -> Result<JobOutput, Failure> {
+async fn foreground(
+    client: &Client,
+    job: &Job,
+    context: &Context,
+    line: &Line,
+) -> Result<JobOutput, Failure> {
     // Without a proof, the setting `tasks.program_authors` decides.
-    let repo = context.repo().ok().filter(|_| reach::named_api(context).is_none());
+    let repo = context
+        .repo()
+        .ok()
+        .filter(|_| reach::named_api(context).is_none());
     let proof = repo.and_then(|repo| OwnerProof::create(&repo).ok());
     let mut client = client.clone().with_timeout(None);
     if let Some(proof) = &proof {
@@ -234,9 +315,14 @@ async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) 
         let (Some(limit), mut progress) = (context.timeout_or(None), progress.subscribe()) else {
             return std::future::pending().await;
         };
-        while tokio::time::timeout(limit, progress.changed()).await.is_ok() {}
+        while tokio::time::timeout(limit, progress.changed())
+            .await
+            .is_ok()
+        {}
         let hint = "without --timeout it waits, and 'ipfs-kit task list' and 'task explain ID' say for what";
-        Failure::new(format!("no task has ended for {limit:?}, so the job is cancelled; {hint}"))
+        Failure::new(format!(
+            "no task has ended for {limit:?}, so the job is cancelled; {hint}"
+        ))
     };
     let running = async {
         let mut events = client.post_lines("/api/v1/jobs", job).await?;
@@ -247,11 +333,16 @@ async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) 
                 Some(JobEvent::Progress(now)) => {
                     // A task that is split adds one.
                     let reached = (now.stage, now.ended + now.tasks);
-                    progress.send_if_modified(|before| std::mem::replace(before, reached) != reached);
+                    progress
+                        .send_if_modified(|before| std::mem::replace(before, reached) != reached);
                     reporter.show(context, line, now);
                 }
                 Some(JobEvent::Done(output)) => return Ok(output),
-                None => return Err(Failure::new("the daemon ended the job before it was done; see its log")),
+                None => {
+                    return Err(Failure::new(
+                        "the daemon ended the job before it was done; see its log",
+                    ));
+                }
             }
         }
     };

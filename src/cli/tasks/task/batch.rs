@@ -65,11 +65,19 @@ struct TaskLine {
     priority: u8,
 }
 
-pub(super) async fn run(args: BatchArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(
+    args: BatchArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
     let file = args.file.clone();
-    let text = spawn_blocking(move || read(&file)).await.map_err(io::Error::other).flatten();
-    let text = text.map_err(|error| Failure::new(format!("cannot read {}: {error}", args.file.display())))?;
+    let text = spawn_blocking(move || read(&file))
+        .await
+        .map_err(io::Error::other)
+        .flatten();
+    let text = text
+        .map_err(|error| Failure::new(format!("cannot read {}: {error}", args.file.display())))?;
     let requests = parse(&text, client, context).await?;
 
     // The tasks that were submitted are shown after a failure or an interruption too.
@@ -84,24 +92,43 @@ pub(super) async fn run(args: BatchArgs, client: &Client, context: &Context) -> 
     }
 
     for BatchEntry { task, .. } in &mut all.tasks {
-        task.input.iter_mut().chain(&mut task.result).try_for_each(|cid| context.rebase(cid))?;
+        task.input
+            .iter_mut()
+            .chain(&mut task.result)
+            .try_for_each(|cid| context.rebase(cid))?;
     }
     if !all.tasks.is_empty() {
-        context.show(&all, || all.tasks.iter().map(line).collect::<Vec<_>>().join("\n"))?;
+        context.show(&all, || {
+            all.tasks.iter().map(line).collect::<Vec<_>>().join("\n")
+        })?;
     }
     result?;
 
-    let completed = all.tasks.iter().filter(|entry| entry.task.state == "completed").count();
-    let (count, verb) = if args.wait { (completed, "completed") } else { (all.accepted, "accepted") };
+    let completed = all
+        .tasks
+        .iter()
+        .filter(|entry| entry.task.state == "completed")
+        .count();
+    let (count, verb) = if args.wait {
+        (completed, "completed")
+    } else {
+        (all.accepted, "accepted")
+    };
     if count < all.tasks.len() {
-        return Err(Failure::new(format!("only {count} of {} tasks were {verb}", all.tasks.len())));
+        return Err(Failure::new(format!(
+            "only {count} of {} tasks were {verb}",
+            all.tasks.len()
+        )));
     }
     Ok(())
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let source: Box<dyn Read> =
-        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let source: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    };
     let text = io::read_to_string(source.take(MAX_FILE_BYTES + 1))?;
     if text.len() as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other("it has more than 64 MiB; split it"));
@@ -110,22 +137,39 @@ fn read(path: &Path) -> io::Result<String> {
 }
 
 /// The tasks of a file, divided into requests.
-async fn parse(text: &str, client: &Client, context: &Context) -> Result<Vec<Vec<BatchTask>>, Failure> {
+async fn parse(
+    text: &str,
+    client: &Client,
+    context: &Context,
+) -> Result<Vec<Vec<BatchTask>>, Failure> {
     let mut requests: Vec<Vec<BatchTask>> = Vec::new();
     let mut bytes = 0;
-    for (at, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-        let invalid =
-            |why: String| Failure::new(format!("line {} is not a task, so none was submitted: {why}", at + 1));
+    for (at, line) in text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.trim().is_empty())
+    {
+        let invalid = |why: String| {
+            Failure::new(format!(
+                "line {} is not a task, so none was submitted: {why}",
+                at + 1
+            ))
+        };
         let task = task_of(line, client, context).await.map_err(invalid)?;
 
         let size = serde_json::to_vec(&task).map_or(line.len(), |json| json.len());
         if size > REQUEST_BYTES {
-            return Err(invalid(format!("it has more than {} KiB", REQUEST_BYTES >> 10)));
+            return Err(invalid(format!(
+                "it has more than {} KiB",
+                REQUEST_BYTES >> 10
+            )));
         }
 
         bytes += size;
         match requests.last_mut() {
-            Some(request) if request.len() < MAX_TASKS && bytes <= REQUEST_BYTES => request.push(task),
+            Some(request) if request.len() < MAX_TASKS && bytes <= REQUEST_BYTES => {
+                request.push(task)
+            }
             _ => {
                 requests.push(vec![task]);
                 bytes = size;
@@ -134,22 +178,38 @@ async fn parse(text: &str, client: &Client, context: &Context) -> Result<Vec<Vec
     }
 
     if requests.is_empty() {
-        return Err(Failure::new(r#"the file has no tasks; write one a line, such as {"kind": "noop"}"#));
+        return Err(Failure::new(
+            r#"the file has no tasks; write one a line, such as {"kind": "noop"}"#,
+        ));
     }
     Ok(requests)
 }
 
 async fn task_of(line: &str, client: &Client, context: &Context) -> Result<BatchTask, String> {
-    let TaskLine { kind, mut input, params, needs, priority } =
-        serde_json::from_str(line).map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
-    let needs = needs.iter().map(|text| need(text)).collect::<Result<Vec<_>, _>>()?;
+    let TaskLine {
+        kind,
+        mut input,
+        params,
+        needs,
+        priority,
+    } = serde_json::from_str(line)
+        .map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
+    let needs = needs
+        .iter()
+        .map(|text| need(text))
+        .collect::<Result<Vec<_>, _>>()?;
 
     if let Some(input) = &mut input {
         let resolved = within_rate(|| cid_of(client, context, input.clone())).await;
         *input = resolved.map_err(|error| error.to_string())?;
         cid::parse(input).map_err(|error| error.to_string())?;
     }
-    Ok(BatchTask { kind, input, params: with_needs(params.into_iter().collect(), &needs), priority })
+    Ok(BatchTask {
+        kind,
+        input,
+        params: with_needs(params.into_iter().collect(), &needs),
+        priority,
+    })
 }
 
 /// Repeats a request while it is refused as busy, which it is before it has any effect.
@@ -159,7 +219,9 @@ where
 {
     for _ in 0..RATE_RETRIES {
         match request().await {
-            Err(ClientError::Refused { kind: Kind::Busy, .. }) => tokio::time::sleep(RATE_PAUSE).await,
+            Err(ClientError::Refused {
+                kind: Kind::Busy, ..
+            }) => tokio::time::sleep(RATE_PAUSE).await,
             answer => return answer,
         }
     }
@@ -175,17 +237,30 @@ async fn submit(
     context: &Context,
 ) -> Result<(), Failure> {
     let timeout_ms = context.timeout().map(|limit| limit.as_millis() as u64);
-    let client = client.clone().with_timeout(context.timeout().map(|limit| limit.saturating_add(REPLY_TIMEOUT)));
+    let client = client.clone().with_timeout(
+        context
+            .timeout()
+            .map(|limit| limit.saturating_add(REPLY_TIMEOUT)),
+    );
 
     for tasks in requests {
-        if all.tasks.last().is_some_and(|entry| entry.task.state == "unknown") {
+        if all
+            .tasks
+            .last()
+            .is_some_and(|entry| entry.task.state == "unknown")
+        {
             return Err(Failure::new(format!(
                 "the cluster accepts no more; only the first {} tasks were sent",
                 all.tasks.len()
             )));
         }
 
-        let order = BatchOrder { tasks, direct, timeout_ms, ..BatchOrder::default() };
+        let order = BatchOrder {
+            tasks,
+            direct,
+            timeout_ms,
+            ..BatchOrder::default()
+        };
         let in_doubt = |cause: &str| {
             let first = all.tasks.len() + 1;
             let last = all.tasks.len() + order.tasks.len();
@@ -195,7 +270,8 @@ async fn submit(
             ))
         };
 
-        let submitting = within_rate(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
+        let submitting =
+            within_rate(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
         let answer = tokio::select! {
             answer = with_waiting_line(context, "a master to accept the tasks", submitting) => answer,
             () = stop.wait() => return Err(in_doubt("interrupted")),
@@ -214,7 +290,11 @@ async fn submit(
 async fn wait(all: &mut BatchReply, client: &Client, context: &Context) -> Result<(), Failure> {
     let mut failure = None;
 
-    for BatchEntry { task, .. } in all.tasks.iter_mut().filter(|entry| entry.error_kind.is_none()) {
+    for BatchEntry { task, .. } in all
+        .tasks
+        .iter_mut()
+        .filter(|entry| entry.error_kind.is_none())
+    {
         let mut latest = None;
         if failure.is_none() {
             match ended(client, context, &task.id).await {
@@ -227,11 +307,26 @@ async fn wait(all: &mut BatchReply, client: &Client, context: &Context) -> Resul
         }
 
         let Some(latest) = latest else {
-            context.note(&format!("the states from {} on could not be read again", task.id));
+            context.note(&format!(
+                "the states from {} on could not be read again",
+                task.id
+            ));
             break;
         };
-        let TaskReply { kind, input, accepted_index, accepted_by, .. } = std::mem::take(task);
-        *task = TaskReply { kind, input, accepted_index, accepted_by, ..latest };
+        let TaskReply {
+            kind,
+            input,
+            accepted_index,
+            accepted_by,
+            ..
+        } = std::mem::take(task);
+        *task = TaskReply {
+            kind,
+            input,
+            accepted_index,
+            accepted_by,
+            ..latest
+        };
     }
     failure.map_or(Ok(()), Err)
 }

@@ -18,7 +18,15 @@ use crate::{
 const CHANGE_MS: u128 = 20_000;
 /// Longest wait of one request for output: its end is noticed so late.
 const OUTPUT_MS: &str = "1000";
-const STATES: [&str; 7] = ["all", "pending", "assigned", "completed", "failed", "cancelled", "timed_out"];
+const STATES: [&str; 7] = [
+    "all",
+    "pending",
+    "assigned",
+    "completed",
+    "failed",
+    "cancelled",
+    "timed_out",
+];
 
 /// Lists, follows, explains, cancels and repeats tasks.
 #[derive(Subcommand, Debug)]
@@ -107,7 +115,11 @@ impl Item for TaskChange {
     const LIST: &'static str = "changes";
 }
 
-pub async fn run(command: ControlCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+pub async fn run(
+    command: ControlCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
     let answer = "a master's answer";
     match command {
         ControlCommand::List { state } => list(client, context, state.as_deref()).await,
@@ -119,7 +131,10 @@ pub async fn run(command: ControlCommand, client: &Client, context: &Context) ->
             let reply = with_waiting_line(context, answer, asking).await?;
             let names = crate::cli::cluster::names::Names::read(client).await;
             context.show(&reply, || {
-                let members = reply.members.iter().map(|fit| format!("\n{} {} {}", fit.role, fit.peer, fit.note));
+                let members = reply
+                    .members
+                    .iter()
+                    .map(|fit| format!("\n{} {} {}", fit.role, fit.peer, fit.note));
                 let failures = reply.failures.iter().map(|failure| {
                     format!(
                         "\nfailed {} on {}: {}",
@@ -145,7 +160,8 @@ pub async fn run(command: ControlCommand, client: &Client, context: &Context) ->
         ControlCommand::Retry { id } => {
             let body = json!({"id": id});
             let submitting = client.post_json::<TaskReport>("/api/v1/tasks/retry", &body);
-            let reply = with_waiting_line(context, "a master to accept the task", submitting).await?;
+            let reply =
+                with_waiting_line(context, "a master to accept the task", submitting).await?;
             context.show(&reply, || text(&reply.task))
         }
     }
@@ -155,14 +171,22 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
     let (mut listing, mut after) = (Listing::new(context), None::<String>);
     loop {
         let query = [("state", state), ("after", after.as_deref())];
-        let query: Vec<_> = query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let query: Vec<_> = query
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect();
         let page: TasksReply = client.get_json("/api/v1/tasks", &query).await?;
         for task in page.tasks {
             listing.item(&task, || {
                 let kind = task.kind.as_deref().unwrap_or_default();
-                format!("{} {:<9} {kind} {}", task.id, task.state, task.error.as_deref().unwrap_or_default())
-                    .trim_end()
-                    .into()
+                format!(
+                    "{} {:<9} {kind} {}",
+                    task.id,
+                    task.state,
+                    task.error.as_deref().unwrap_or_default()
+                )
+                .trim_end()
+                .into()
             })?;
         }
         match page.next {
@@ -175,12 +199,21 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
 async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failure> {
     let (mut listing, mut seen) = (Listing::live(context), 0);
     // Each request has the time limit too.
-    let wait_ms = context.timeout().map_or(CHANGE_MS, |limit| CHANGE_MS.min(limit.as_millis() / 2)).to_string();
+    let wait_ms = context
+        .timeout()
+        .map_or(CHANGE_MS, |limit| CHANGE_MS.min(limit.as_millis() / 2))
+        .to_string();
     loop {
         let after = seen.to_string();
         let query = [("id", id), ("after", &after), ("wait_ms", &wait_ms)];
         let report: TaskReport = client.get_json("/api/v1/tasks/status", &query).await?;
-        let TaskReport { task, waiting, changed_index, changed_ms, .. } = report;
+        let TaskReport {
+            task,
+            waiting,
+            changed_index,
+            changed_ms,
+            ..
+        } = report;
         if changed_index > Some(seen) {
             let change = TaskChange {
                 state: task.state.clone(),
@@ -189,8 +222,16 @@ async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failu
                 reason: task.error.clone().or(waiting),
             };
             listing.item(&change, || {
-                let worker = change.worker.as_ref().map(|worker| format!(" {worker}")).unwrap_or_default();
-                let reason = change.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+                let worker = change
+                    .worker
+                    .as_ref()
+                    .map(|worker| format!(" {worker}"))
+                    .unwrap_or_default();
+                let reason = change
+                    .reason
+                    .as_ref()
+                    .map(|reason| format!(": {reason}"))
+                    .unwrap_or_default();
                 format!("{}{worker}{reason}", change.state)
             })?;
         }
@@ -211,11 +252,17 @@ async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Res
         query.extend(follow.then_some(("wait_ms", OUTPUT_MS)));
         let part: OutputReply = client.get_json("/api/v1/tasks/output", &query).await?;
         if attempt.is_some() && part.attempt != attempt {
-            context.note(&format!("another attempt begins on {}", part.worker.as_deref().unwrap_or("a worker")));
+            context.note(&format!(
+                "another attempt begins on {}",
+                part.worker.as_deref().unwrap_or("a worker")
+            ));
             offset = 0;
         }
         if part.offset > offset {
-            context.note(&format!("[{} bytes of the log are no longer kept]", part.offset - offset));
+            context.note(&format!(
+                "[{} bytes of the log are no longer kept]",
+                part.offset - offset
+            ));
         }
         output::write(part.text.as_bytes())?;
         output::flush()?;

@@ -128,7 +128,8 @@ struct ResultOutput {
 pub(in crate::cli) fn need(text: &str) -> Result<String, String> {
     let need = match text.split_once('=') {
         Some((name, number)) => {
-            let number = read_size(number).ok_or_else(|| format!("'{number}' is no number or size such as 8GiB"))?;
+            let number = read_size(number)
+                .ok_or_else(|| format!("'{number}' is no number or size such as 8GiB"))?;
             format!("{name}={number}")
         }
         None => text.to_owned(),
@@ -137,7 +138,10 @@ pub(in crate::cli) fn need(text: &str) -> Result<String, String> {
 }
 
 /// The parameters of a task with its needs.
-pub(super) fn with_needs(params: Vec<(String, String)>, needs: &[String]) -> BTreeMap<String, String> {
+pub(super) fn with_needs(
+    params: Vec<(String, String)>,
+    needs: &[String],
+) -> BTreeMap<String, String> {
     let needs = (!needs.is_empty()).then(|| (NEEDS.to_owned(), needs.join(" ")));
     params.into_iter().chain(needs).collect()
 }
@@ -156,7 +160,15 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     match args.command {
-        TaskCommand::Submit { kind, input, wait, direct, params, needs, priority } => {
+        TaskCommand::Submit {
+            kind,
+            input,
+            wait,
+            direct,
+            params,
+            needs,
+            priority,
+        } => {
             let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
             if timeout_ms.is_some_and(|limit| limit > MAX_LIFE_MS) {
                 context.note("a task ends as timed out after 24 hours at the latest, whatever --timeout says");
@@ -166,11 +178,28 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
                 Some(input) => Some(cid_of(client, context, input).await?),
                 None => None,
             };
-            let order = TaskOrder { kind, input, params, direct, timeout_ms, priority, wait_ms: None };
-            let mut task = with_waiting_line(context, "a master to accept the task", submit(client, &order)).await?;
+            let order = TaskOrder {
+                kind,
+                input,
+                params,
+                direct,
+                timeout_ms,
+                priority,
+                wait_ms: None,
+            };
+            let mut task = with_waiting_line(
+                context,
+                "a master to accept the task",
+                submit(client, &order),
+            )
+            .await?;
             if wait {
                 let outcome = ended(client, context, &task.id).await?;
-                task = TaskReply { accepted_index: task.accepted_index, accepted_by: task.accepted_by, ..outcome };
+                task = TaskReply {
+                    accepted_index: task.accepted_index,
+                    accepted_by: task.accepted_by,
+                    ..outcome
+                };
             }
             let task = with_cid_base(task, context)?;
             context.show(&TaskReport::from(task.clone()), || text(&task))?;
@@ -178,9 +207,14 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         }
         TaskCommand::Batch(args) => batch::run(args, client, context).await,
         TaskCommand::Status { id } => {
-            let mut report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
+            let mut report =
+                with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
             report.task = with_cid_base(report.task, context)?;
-            let author = report.author.as_ref().map(|author| format!("\nauthor     {author}")).unwrap_or_default();
+            let author = report
+                .author
+                .as_ref()
+                .map(|author| format!("\nauthor     {author}"))
+                .unwrap_or_default();
             let names = crate::cli::cluster::names::Names::read(client).await;
             context.show(&report, || names.annotate(&(text(&report.task) + &author)))?;
             if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
@@ -207,11 +241,18 @@ fn completed(task: TaskReply) -> Result<(), Failure> {
         return Ok(());
     }
     let why = task.error.unwrap_or_else(|| "no reason was given".into());
-    Err(Failure::new(format!("the task ended as {}: {why}", task.state)))
+    Err(Failure::new(format!(
+        "the task ended as {}: {why}",
+        task.state
+    )))
 }
 
 /// Awaits `work`; meanwhile a terminal shows what the command waits for, and for how long.
-pub(in crate::cli) async fn with_waiting_line<T>(context: &Context, what: &str, work: impl Future<Output = T>) -> T {
+pub(in crate::cli) async fn with_waiting_line<T>(
+    context: &Context,
+    what: &str,
+    work: impl Future<Output = T>,
+) -> T {
     let line = Line::new(context, format!("waiting for {what}"));
     tokio::select! {
         done = work => done,
@@ -225,8 +266,13 @@ pub(super) struct Line(Option<ProgressBar>);
 impl Line {
     pub(in crate::cli) fn new(context: &Context, text: String) -> Self {
         let bar = context.shows_progress().then(|| {
-            let style = ProgressStyle::with_template("{wide_msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
-            SCREEN.add(ProgressBar::new_spinner().with_style(style).with_prefix(text))
+            let style = ProgressStyle::with_template("{wide_msg}")
+                .unwrap_or_else(|_| ProgressStyle::default_spinner());
+            SCREEN.add(
+                ProgressBar::new_spinner()
+                    .with_style(style)
+                    .with_prefix(text),
+            )
         });
         Line(bar)
     }
@@ -247,7 +293,9 @@ impl Line {
 
     /// Draws the line every second, for ever.
     pub(super) async fn draw<T>(&self) -> T {
-        let Some(bar) = &self.0 else { return pending().await };
+        let Some(bar) = &self.0 else {
+            return pending().await;
+        };
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             bar.set_message(format!("{}, {} s", bar.prefix(), bar.elapsed().as_secs()));
@@ -287,10 +335,17 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
     let waiting = async {
         loop {
             match batch::within_rate(|| client.task_wait(id)).await {
-                Err(error @ ClientError::Refused { kind: Kind::Timeout, .. }) => {
+                Err(
+                    error @ ClientError::Refused {
+                        kind: Kind::Timeout,
+                        ..
+                    },
+                ) => {
                     // Only --timeout limits the whole wait, while the masters answer.
                     if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
-                        return Err(Failure::new(format!("{error}; the task continues: 'ipfs-kit task watch {id}'")));
+                        return Err(Failure::new(format!(
+                            "{error}; the task continues: 'ipfs-kit task watch {id}'"
+                        )));
                     }
                 }
                 ended => return Ok(ended?),
@@ -304,7 +359,12 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
     }
 }
 
-async fn result(client: &Client, id: &str, output: Option<PathBuf>, context: &Context) -> Result<(), Failure> {
+async fn result(
+    client: &Client,
+    id: &str,
+    output: Option<PathBuf>,
+    context: &Context,
+) -> Result<(), Failure> {
     let task = with_waiting_line(context, "a master's answer", client.task_status(id)).await?;
     let cid = match (task.state.as_str(), task.result) {
         ("completed", Some(cid)) => cid,
@@ -315,25 +375,40 @@ async fn result(client: &Client, id: &str, output: Option<PathBuf>, context: &Co
         }
         (state, _) => {
             let why = task.error.map(|e| format!(" ({e})")).unwrap_or_default();
-            return Err(Failure::new(format!("task {id} has no result: it is {state}{why}")));
+            return Err(Failure::new(format!(
+                "task {id} has no result: it is {state}{why}"
+            )));
         }
     };
     let unreadable = |error: ClientError| match (error.kind(), &task.worker) {
         (Kind::NotFound | Kind::Timeout, Some(worker)) => Failure::new(format!(
             "{error}; the result was made on {worker}: start that, or use 'ipfs-kit task retry {id}'"
         )),
-        (Kind::Invalid, _) if output.is_none() => {
-            Failure::new(format!("the result {cid} is no single file; save it with -o PATH"))
-        }
+        (Kind::Invalid, _) if output.is_none() => Failure::new(format!(
+            "the result {cid} is no single file; save it with -o PATH"
+        )),
         _ => error.into(),
     };
     match &output {
-        None => output::copy(&mut client.cat(&cid, 0, None).await.map_err(unreadable)?, |_| ()).await,
+        None => {
+            output::copy(
+                &mut client.cat(&cid, 0, None).await.map_err(unreadable)?,
+                |_| (),
+            )
+            .await
+        }
         Some(path) => {
             let written = client.get(&cid, path, |_| {}).await.map_err(unreadable)?;
             let path = path.display().to_string();
-            let output = ResultOutput { id: id.to_owned(), cid, path, size: written.bytes };
-            context.show(&output, || format!("{}: {}", output.path, output::bytes(output.size)))
+            let output = ResultOutput {
+                id: id.to_owned(),
+                cid,
+                path,
+                size: written.bytes,
+            };
+            context.show(&output, || {
+                format!("{}: {}", output.path, output::bytes(output.size))
+            })
         }
     }
 }

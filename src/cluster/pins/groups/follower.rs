@@ -56,12 +56,18 @@ fn groups_of_pools(state: &State) -> Result<BTreeSet<Group>, StateError> {
 fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
     let state = raft.state();
     let applied = raft.applied();
-    *progress.sites() = Sites::by_node(Sites::decode(&state.rows(&Sites::path(""), "", usize::MAX)?)?);
+    *progress.sites() = Sites::by_node(Sites::decode(&state.rows(
+        &Sites::path(""),
+        "",
+        usize::MAX,
+    )?)?);
 
     let results = settings::copy_results(state)?;
     let used = has_pins(state, results)?;
     let of_pools = groups_of_pools(state)?;
-    let placements = (0..=u8::MAX).map(|byte| state.placement_with(byte)).collect::<Result<Vec<_>, _>>()?;
+    let placements = (0..=u8::MAX)
+        .map(|byte| state.placement_with(byte))
+        .collect::<Result<Vec<_>, _>>()?;
 
     let mut affected = Affected::new();
     progress.groups.send_modify(|groups| {
@@ -91,11 +97,17 @@ fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
     }
 
     let pool = Group::of(id).pool;
-    Ok(pool.is_default() && pool.pin_id(cid) != *id && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
+    Ok(pool.is_default()
+        && pool.pin_id(cid) != *id
+        && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
 }
 
 /// Takes events that belong together; returns whether one of them needs the whole state to be read again.
-fn follow(progress: &Progress, state: &State, events: Vec<(u64, Event)>) -> Result<bool, StateError> {
+fn follow(
+    progress: &Progress,
+    state: &State,
+    events: Vec<(u64, Event)>,
+) -> Result<bool, StateError> {
     let (mut used, results) = {
         let groups = progress.groups.borrow();
         (groups.used, groups.results)
@@ -118,11 +130,16 @@ fn follow(progress: &Progress, state: &State, events: Vec<(u64, Event)>) -> Resu
             // Uncopied results are skipped: a new version makes every holder read the whole group again.
             Event::PinChanged { id, cid } if !results && is_result(state, &id, &cid)? => {}
             Event::PinChanged { id, .. } => {
-                used = used || state.pin(&id)?.is_some_and(|pin| pin.task.is_none() || results);
+                used = used
+                    || state
+                        .pin(&id)?
+                        .is_some_and(|pin| pin.task.is_none() || results);
                 pins.push((id, index));
             }
             // The holders have to read pins again that have not changed.
-            Event::SettingChanged { key, .. } if key == settings::KEY && settings::copy_results(state)? != results => {
+            Event::SettingChanged { key, .. }
+                if key == settings::KEY && settings::copy_results(state)? != results =>
+            {
                 return Ok(true);
             }
             Event::SettingChanged { key, .. } => {
@@ -139,8 +156,14 @@ fn follow(progress: &Progress, state: &State, events: Vec<(u64, Event)>) -> Resu
     }
 
     let changed: BTreeSet<Group> = pins.iter().map(|(id, _)| Group::of(id)).collect();
-    let needed = changed.iter().map(|group| is_needed(state, *group)).collect::<Result<Vec<_>, _>>()?;
-    let placements = bytes.keys().map(|byte| state.placement_with(*byte)).collect::<Result<Vec<_>, _>>()?;
+    let needed = changed
+        .iter()
+        .map(|group| is_needed(state, *group))
+        .collect::<Result<Vec<_>, _>>()?;
+    let placements = bytes
+        .keys()
+        .map(|byte| state.placement_with(*byte))
+        .collect::<Result<Vec<_>, _>>()?;
     let may_be_unused = needed.contains(&false) || !bytes.is_empty();
 
     let mut affected = Affected::new();
@@ -164,7 +187,10 @@ fn follow(progress: &Progress, state: &State, events: Vec<(u64, Event)>) -> Resu
 }
 
 /// The first event with all that have arrived since; `None` when some were missed.
-pub fn batch(first: (u64, Event), events: &mut Receiver<(u64, Event)>) -> Option<Vec<(u64, Event)>> {
+pub fn batch(
+    first: (u64, Event),
+    events: &mut Receiver<(u64, Event)>,
+) -> Option<Vec<(u64, Event)>> {
     let mut batch = vec![first];
     loop {
         match events.try_recv() {
@@ -216,17 +242,41 @@ mod tests {
     async fn results_change_their_group_only_if_they_are_copied() {
         let (master, limit) = (Node::with_kinds(&["echo"]).await, Duration::from_secs(60));
         master.cluster.init().await.unwrap();
-        let (raft, cid) = (master.cluster.raft().unwrap(), Cid::try_from("bafkqaaa").unwrap());
-        let task = master.cluster.submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit).await.unwrap();
+        let (raft, cid) = (
+            master.cluster.raft().unwrap(),
+            Cid::try_from("bafkqaaa").unwrap(),
+        );
+        let task = master
+            .cluster
+            .submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit)
+            .await
+            .unwrap();
         let changes = |id, results| {
             let progress = Progress::default();
-            progress.groups.send_modify(|groups| groups.results = results);
-            follow(&progress, raft.state(), vec![(7, Event::PinChanged { id, cid })]).unwrap();
+            progress
+                .groups
+                .send_modify(|groups| groups.results = results);
+            follow(
+                &progress,
+                raft.state(),
+                vec![(7, Event::PinChanged { id, cid })],
+            )
+            .unwrap();
             progress.groups.borrow().pins_version(Group::of(&id)) == 7
         };
-        let (result, deleted_result, removed_pin) = (PinId(task.id.0), PinId([9; 32]), Pool::default().pin_id(&cid));
-        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, false)), [false, false, true]);
-        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, true)), [true; 3]);
+        let (result, deleted_result, removed_pin) = (
+            PinId(task.id.0),
+            PinId([9; 32]),
+            Pool::default().pin_id(&cid),
+        );
+        assert_eq!(
+            [result, deleted_result, removed_pin].map(|id| changes(id, false)),
+            [false, false, true]
+        );
+        assert_eq!(
+            [result, deleted_result, removed_pin].map(|id| changes(id, true)),
+            [true; 3]
+        );
         master.stop().await;
     }
 }

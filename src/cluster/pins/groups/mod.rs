@@ -55,14 +55,25 @@ struct GroupState {
 
 impl GroupState {
     fn new(group: Group) -> Arc<GroupState> {
-        let whole = SubgroupState { subgroup: Subgroup::whole(group), revision: 0, version: 0, holders: Vec::new() };
+        let whole = SubgroupState {
+            subgroup: Subgroup::whole(group),
+            revision: 0,
+            version: 0,
+            holders: Vec::new(),
+        };
         let needed = group.pool.is_default();
-        Arc::new(GroupState { subgroups: vec![whole], versions: BTreeMap::new(), pins_version: 0, needed })
+        Arc::new(GroupState {
+            subgroups: vec![whole],
+            versions: BTreeMap::new(),
+            pins_version: 0,
+            needed,
+        })
     }
 
     /// The index of the subgroup with this position.
     fn find(&self, position: u8) -> usize {
-        self.subgroups.partition_point(|state| state.subgroup.last < position)
+        self.subgroups
+            .partition_point(|state| state.subgroup.last < position)
     }
 
     /// The log entry at `index` has changed pins of the subgroup at `at`.
@@ -71,7 +82,9 @@ impl GroupState {
         let state = &mut self.subgroups[at];
         state.version = state.version.max(index);
         for node in state.nodes() {
-            self.versions.entry(node).and_modify(|version| *version = index.max(*version));
+            self.versions
+                .entry(node)
+                .and_modify(|version| *version = index.max(*version));
             affected.insert(node);
         }
     }
@@ -96,11 +109,24 @@ impl GroupState {
             }
 
             // After a split, a holder has had each half for as long as the whole.
-            let inherited = if new.subgroup.last <= old.subgroup.last { &old.holders[..] } else { &[] };
-            let with_since =
-                |node: &NodeId| *inherited.iter().find(|(old, _)| old == node).unwrap_or(&(*node, changed));
+            let inherited = if new.subgroup.last <= old.subgroup.last {
+                &old.holders[..]
+            } else {
+                &[]
+            };
+            let with_since = |node: &NodeId| {
+                *inherited
+                    .iter()
+                    .find(|(old, _)| old == node)
+                    .unwrap_or(&(*node, changed))
+            };
             let holders = new.holders.iter().map(with_since).collect();
-            subgroups.push(SubgroupState { subgroup: new.subgroup, revision: new.revision, version, holders });
+            subgroups.push(SubgroupState {
+                subgroup: new.subgroup,
+                revision: new.revision,
+                version,
+                holders,
+            });
         }
 
         let holders: BTreeSet<NodeId> = subgroups.iter().flat_map(|state| state.nodes()).collect();
@@ -125,8 +151,18 @@ pub struct Groups {
 
 impl Default for Groups {
     fn default() -> Self {
-        let group = |byte| (Group::default_with(byte), GroupState::new(Group::default_with(byte)));
-        Groups { groups: (0..=u8::MAX).map(group).collect(), used: false, results: false, retries: 0 }
+        let group = |byte| {
+            (
+                Group::default_with(byte),
+                GroupState::new(Group::default_with(byte)),
+            )
+        };
+        Groups {
+            groups: (0..=u8::MAX).map(group).collect(),
+            used: false,
+            results: false,
+            retries: 0,
+        }
     }
 }
 
@@ -138,16 +174,24 @@ impl Groups {
 
     /// The subgroups of all groups.
     pub fn all(&self) -> impl Iterator<Item = Subgroup> {
-        self.groups.values().flat_map(|group| &group.subgroups).map(|state| state.subgroup)
+        self.groups
+            .values()
+            .flat_map(|group| &group.subgroups)
+            .map(|state| state.subgroup)
     }
 
     pub fn subgroups(&self, group: Group) -> impl Iterator<Item = Subgroup> {
-        self.groups.get(&group).into_iter().flat_map(|group| &group.subgroups).map(|state| state.subgroup)
+        self.groups
+            .get(&group)
+            .into_iter()
+            .flat_map(|group| &group.subgroups)
+            .map(|state| state.subgroup)
     }
 
     pub fn subgroup_of(&self, id: &PinId) -> Subgroup {
         let group = Group::of(id);
-        self.at(group, Group::position(id)).map_or(Subgroup::whole(group), |state| state.subgroup)
+        self.at(group, Group::position(id))
+            .map_or(Subgroup::whole(group), |state| state.subgroup)
     }
 
     pub fn has_splits(&self) -> bool {
@@ -161,13 +205,16 @@ impl Groups {
 
     /// `None` if it has split since.
     fn get(&self, subgroup: Subgroup) -> Option<&SubgroupState> {
-        self.at(subgroup.group, subgroup.first).filter(|state| subgroup.last <= state.subgroup.last)
+        self.at(subgroup.group, subgroup.first)
+            .filter(|state| subgroup.last <= state.subgroup.last)
     }
 
     /// The groups with this first byte, and the holders of those that are not split.
     pub fn with(&self, byte: u8) -> Holders {
         let groups = self.groups.range(Group::all_with(byte));
-        groups.map(|(group, _)| (*group, self.holders(Subgroup::whole(*group)))).collect()
+        groups
+            .map(|(group, _)| (*group, self.holders(Subgroup::whole(*group))))
+            .collect()
     }
 
     /// The pools in use beside the default one.
@@ -176,7 +223,10 @@ impl Groups {
         if self.groups.len() == GROUPS {
             return BTreeSet::new();
         }
-        self.whole().map(|group| group.pool).filter(|pool| !pool.is_default()).collect()
+        self.whole()
+            .map(|group| group.pool)
+            .filter(|pool| !pool.is_default())
+            .collect()
     }
 
     /// Whether a group needs holders.
@@ -186,26 +236,37 @@ impl Groups {
 
     /// The log index of the last change of a group's pins.
     pub fn pins_version(&self, group: Group) -> u64 {
-        self.groups.get(&group).map_or(0, |state| state.pins_version)
+        self.groups
+            .get(&group)
+            .map_or(0, |state| state.pins_version)
     }
 
     /// The revision of a subgroup's row; 0 for a whole group, which has none.
     pub fn row_revision(&self, subgroup: Subgroup) -> u64 {
-        self.get(subgroup).filter(|_| !subgroup.is_whole()).map_or(0, |state| state.revision)
+        self.get(subgroup)
+            .filter(|_| !subgroup.is_whole())
+            .map_or(0, |state| state.revision)
     }
 
     /// Whether a member holds a subgroup, and knows all its pins if it has read the group at `version`.
     pub fn is_newest(&self, subgroup: Subgroup, node: NodeId, version: u64) -> bool {
-        let Some(state) = self.get(subgroup).filter(|state| state.nodes().any(|holder| holder == node)) else {
+        let Some(state) = self
+            .get(subgroup)
+            .filter(|state| state.nodes().any(|holder| holder == node))
+        else {
             return false;
         };
         // A higher version is from a leader that knew more.
-        state.version <= version && Some(&version) <= self.groups[&subgroup.group].versions.get(&node)
+        state.version <= version
+            && Some(&version) <= self.groups[&subgroup.group].versions.get(&node)
     }
 
     /// The members that hold a subgroup.
     pub fn holders(&self, subgroup: Subgroup) -> Vec<NodeId> {
-        self.holders_since(subgroup).iter().map(|(node, _)| *node).collect()
+        self.holders_since(subgroup)
+            .iter()
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// The members that hold a subgroup, each with the oldest version of the group that its report may name.
@@ -220,17 +281,34 @@ impl Groups {
 
     /// The groups of which a member holds a share.
     pub fn of(&self, node: NodeId) -> HeldGroups {
-        let held = self.groups.iter().filter_map(|(group, state)| Some((*group, *state.versions.get(&node)?)));
-        let groups = held.map(|(group, version)| GroupVersion { group, version }).collect();
-        HeldGroups { groups, retries: self.retries, copy_rate: 0, covered: BTreeSet::new(), log: 0 }
+        let held = self
+            .groups
+            .iter()
+            .filter_map(|(group, state)| Some((*group, *state.versions.get(&node)?)));
+        let groups = held
+            .map(|(group, version)| GroupVersion { group, version })
+            .collect();
+        HeldGroups {
+            groups,
+            retries: self.retries,
+            copy_rate: 0,
+            covered: BTreeSet::new(),
+            log: 0,
+        }
     }
 
     /// Whether the groups with this first byte are as in the replicated state, which this view follows with a delay.
     pub fn is_current(&self, state: &State, byte: u8) -> Result<bool, StateError> {
         let mut logged = state.placement_with(byte)?;
         for (group, seen) in self.groups.range(Group::all_with(byte)) {
-            let placed = logged.remove(group).unwrap_or_else(|| vec![Placed::nowhere(*group)]);
-            let is_same = seen.subgroups.iter().zip(&placed).all(|(seen, placed)| seen.matches(placed));
+            let placed = logged
+                .remove(group)
+                .unwrap_or_else(|| vec![Placed::nowhere(*group)]);
+            let is_same = seen
+                .subgroups
+                .iter()
+                .zip(&placed)
+                .all(|(seen, placed)| seen.matches(placed));
             if !is_same || seen.needed != is_needed(state, *group)? {
                 return Ok(false);
             }
@@ -239,13 +317,24 @@ impl Groups {
     }
 
     fn state_mut(&mut self, group: Group) -> &mut GroupState {
-        Arc::make_mut(self.groups.entry(group).or_insert_with(|| GroupState::new(group)))
+        Arc::make_mut(
+            self.groups
+                .entry(group)
+                .or_insert_with(|| GroupState::new(group)),
+        )
     }
 
     /// Takes the placement of the groups with this first byte, as it is at the log index `index` or later.
-    pub(super) fn place(&mut self, byte: u8, index: u64, mut placed: BTreeMap<Group, Vec<Placed>>) -> Affected {
+    pub(super) fn place(
+        &mut self,
+        byte: u8,
+        index: u64,
+        mut placed: BTreeMap<Group, Vec<Placed>>,
+    ) -> Affected {
         for (group, _) in self.groups.range(Group::all_with(byte)) {
-            placed.entry(*group).or_insert_with(|| vec![Placed::nowhere(*group)]);
+            placed
+                .entry(*group)
+                .or_insert_with(|| vec![Placed::nowhere(*group)]);
         }
 
         let mut affected = Affected::new();
@@ -262,7 +351,9 @@ impl Groups {
     }
 
     fn forget_unused(&mut self) {
-        self.groups.retain(|_, state| state.needed || !state.versions.is_empty() || state.subgroups.len() > 1);
+        self.groups.retain(|_, state| {
+            state.needed || !state.versions.is_empty() || state.subgroups.len() > 1
+        });
     }
 }
 

@@ -34,7 +34,9 @@ pub struct Wanted {
 /// Succeeds only with a whole copy. For a pin that is spread it waits to be aborted.
 pub async fn copy(wanted: Wanted) -> Result<(), CopyError> {
     // It is asked for only when it is awaited, which a pin of one block does not do.
-    let plan = ask_for_plan(wanted.link.clone(), wanted.pin).boxed().shared();
+    let plan = ask_for_plan(wanted.link.clone(), wanted.pin)
+        .boxed()
+        .shared();
     wanted.hint(wanted.root);
 
     let mut _manifest = None;
@@ -44,7 +46,13 @@ pub async fn copy(wanted: Wanted) -> Result<(), CopyError> {
     }
 
     let limit = plan.clone().map(|plan| size_limit(&plan)).boxed();
-    let Err(error) = wanted.data.keep_within(wanted.owner.clone(), wanted.root, limit).await else { return Ok(()) };
+    let Err(error) = wanted
+        .data
+        .keep_within(wanted.owner.clone(), wanted.root, limit)
+        .await
+    else {
+        return Ok(());
+    };
 
     let measured = wanted.data.size_over_quota(wanted.root);
     if !error.full && measured.is_none() {
@@ -63,8 +71,15 @@ async fn ask_for_plan(link: Arc<Link>, pin: PinId) -> CopyPlan {
 
 /// The size at which a whole copy is given up.
 fn size_limit(plan: &CopyPlan) -> u64 {
-    let bound = plan.cut.filter(|cut| plan.is_spread || !cut.prefers_whole).map(|cut| cut.above);
-    bound.into_iter().chain(plan.quota).min().unwrap_or(u64::MAX)
+    let bound = plan
+        .cut
+        .filter(|cut| plan.is_spread || !cut.prefers_whole)
+        .map(|cut| cut.above);
+    bound
+        .into_iter()
+        .chain(plan.quota)
+        .min()
+        .unwrap_or(u64::MAX)
 }
 
 impl Wanted {
@@ -76,8 +91,17 @@ impl Wanted {
 
     /// After a failure the copy looks for the manifest as for any block.
     async fn build_manifest(&self, plan: CopyPlan) {
-        let Some((whole, part)) = plan.part_of else { return };
-        if self.link.repo.blocks().has(&self.root).await.unwrap_or(false) {
+        let Some((whole, part)) = plan.part_of else {
+            return;
+        };
+        if self
+            .link
+            .repo
+            .blocks()
+            .has(&self.root)
+            .await
+            .unwrap_or(false)
+        {
             return;
         }
 
@@ -90,9 +114,16 @@ impl Wanted {
     }
 
     /// Decides about a pin that found no space, or was `measured` to be over its limit.
-    async fn handle_too_large(&self, plan: CopyPlan, measured: Option<u64>, error: CopyError) -> Result<(), CopyError> {
+    async fn handle_too_large(
+        &self,
+        plan: CopyPlan,
+        measured: Option<u64>,
+        error: CopyError,
+    ) -> Result<(), CopyError> {
         let quota = plan.quota.unwrap_or(u64::MAX);
-        let Some(cut) = plan.cut.filter(|_| measured <= Some(quota)) else { return Err(error) };
+        let Some(cut) = plan.cut.filter(|_| measured <= Some(quota)) else {
+            return Err(error);
+        };
 
         // What remains of a damaged copy may be all that there is.
         let is_repair = !self.data.kept(self.owner.clone()).await.is_empty();
@@ -107,7 +138,10 @@ impl Wanted {
 
         // Parts of a pin that cannot fit would fill every disk. A whole copy fails at once, and with the reason.
         if is_repair || self.is_larger_than(quota.min(cut.limits.room)).await {
-            return self.data.keep_within(self.owner.clone(), self.root, ready(quota).boxed()).await;
+            return self
+                .data
+                .keep_within(self.owner.clone(), self.root, ready(quota).boxed())
+                .await;
         }
 
         self.spread(cut).await?;
@@ -115,18 +149,34 @@ impl Wanted {
     }
 
     async fn is_larger_than(&self, bytes: u64) -> bool {
-        self.data.declared_size(self.root).await > Some(bytes) && self.data.size_above(self.root, bytes).await.is_some()
+        self.data.declared_size(self.root).await > Some(bytes)
+            && self.data.size_above(self.root, bytes).await.is_some()
     }
 
     async fn spread(&self, cut: CutPlan) -> Result<(), CopyError> {
-        let failed = |why: String| CopyError { reason: format!("it could not be cut into parts: {why}"), full: false };
+        let failed = |why: String| CopyError {
+            reason: format!("it could not be cut into parts: {why}"),
+            full: false,
+        };
 
         self.hint(parts::block_alone(&self.root));
-        let parts = self.data.cut(self.root, cut.limits.part_bytes).await.map_err(failed)?;
+        let parts = self
+            .data
+            .cut(self.root, cut.limits.part_bytes)
+            .await
+            .map_err(failed)?;
 
-        let change = Change::Spread { root: self.root, parts, source: self.source, hold: None };
+        let change = Change::Spread {
+            root: self.root,
+            parts,
+            source: self.source,
+            hold: None,
+        };
         let request = RpcRequest::Catalog(Box::new(CatalogRequest::Change { change, id: NO_ID }));
-        self.link.wait_for_leader(request, REQUEST_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
+        self.link
+            .wait_for_leader(request, REQUEST_TIMEOUT)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         Ok(())
     }
 
@@ -139,6 +189,9 @@ impl Wanted {
                 break;
             }
         }
-        Err(CopyError { reason: "it is being copied in parts".into(), full: false })
+        Err(CopyError {
+            reason: "it is being copied in parts".into(),
+            full: false,
+        })
     }
 }

@@ -33,14 +33,25 @@ pub struct CapacityCache(Mutex<Arc<Capacities>>);
 
 impl Capacities {
     fn limits(&self, copies: usize) -> Option<PartLimits> {
-        let preferred = if self.workers.len() >= copies { &self.workers } else { &self.all };
+        let preferred = if self.workers.len() >= copies {
+            &self.workers
+        } else {
+            &self.all
+        };
         let disks = &preferred[..preferred.partition_point(|capacity| *capacity < u64::MAX)];
         let median = disks.get(disks.len() / 2).unwrap_or(&0);
         let smallest = u64::max(*preferred.first()?, median / OUTLIER_FACTOR);
 
         // A power of two changes rarely, so later versions are cut as earlier ones were.
-        let part_bytes = 1 << (smallest / PARTS_PER_MEMBER).clamp(MIN_PART_BYTES, MAX_PART_BYTES).ilog2();
-        Some(PartLimits { part_bytes, room: self.room(copies), can_share: disks.len() > copies })
+        let part_bytes = 1
+            << (smallest / PARTS_PER_MEMBER)
+                .clamp(MIN_PART_BYTES, MAX_PART_BYTES)
+                .ilog2();
+        Some(PartLimits {
+            part_bytes,
+            room: self.room(copies),
+            can_share: disks.len() > copies,
+        })
     }
 
     /// No member keeps more than one copy, so the others have to keep the rest, however large the largest ones are.
@@ -72,19 +83,33 @@ impl PinTracker {
 
     fn read_capacities(&self) -> Result<Capacities, StateError> {
         let state = self.raft.state();
-        let mut capacities = Capacities { read_ms: boot_ms(), ..Capacities::default() };
+        let mut capacities = Capacities {
+            read_ms: boot_ms(),
+            ..Capacities::default()
+        };
 
         // Lost members count, so that a restart changes no cut.
         for member in state.members()? {
             if !matches!(member.state, MemberState::Alive | MemberState::Lost) {
                 continue;
             }
-            let reported = self.progress.reported(member.node, boot_ms()).map(|report| report.resources.disk_total);
-            let logged = state.row::<Sites>(&Sites::key(member.node))?.map(|site| site.capacity);
-            let Some(capacity) = logged.or(reported).filter(|capacity| *capacity > 0) else { continue };
+            let reported = self
+                .progress
+                .reported(member.node, boot_ms())
+                .map(|report| report.resources.disk_total);
+            let logged = state
+                .row::<Sites>(&Sites::key(member.node))?
+                .map(|site| site.capacity);
+            let Some(capacity) = logged.or(reported).filter(|capacity| *capacity > 0) else {
+                continue;
+            };
 
             // A tier takes any size.
-            let capacity = if self.progress.buckets.has_tier(&member.peer) { u64::MAX } else { capacity };
+            let capacity = if self.progress.buckets.has_tier(&member.peer) {
+                u64::MAX
+            } else {
+                capacity
+            };
             capacities.all.push(capacity);
             if member.role == Role::Worker {
                 capacities.workers.push(capacity);
@@ -104,7 +129,13 @@ mod tests {
     /// The size of parts and the room for two copies, all in MiB.
     fn limits(workers: &[u64]) -> (u64, u64) {
         let workers: Vec<u64> = workers.iter().map(|mebibytes| mebibytes << 20).collect();
-        let limits = Capacities { all: workers.clone(), workers, read_ms: 0 }.limits(2).unwrap();
+        let limits = Capacities {
+            all: workers.clone(),
+            workers,
+            read_ms: 0,
+        }
+        .limits(2)
+        .unwrap();
         (limits.part_bytes >> 20, limits.room >> 20)
     }
 

@@ -19,27 +19,42 @@ impl PinTracker {
         let reports = RootCopies::new(self)?;
         let cid = self.held_version(cid).map_err(storage)?;
         let (peers, _) = self.members_with(&reports, cid)?;
-        let mut location = Location { peers, above: self.roots_above(cid).map_err(storage)?, parts: Vec::new() };
+        let mut location = Location {
+            peers,
+            above: self.roots_above(cid).map_err(storage)?,
+            parts: Vec::new(),
+        };
 
         let spread = self.raft.state().catalog().spread(&cid).map_err(storage)?;
         for part in spread.into_iter().flat_map(|spread| spread.parts) {
             let (peers, is_spread) = self.members_with(&reports, part.root)?;
-            location.parts.push(LocatedPart { part, peers, is_spread });
+            location.parts.push(LocatedPart {
+                part,
+                peers,
+                is_spread,
+            });
         }
 
         // The two parts with a node's own block repair each other.
         if let Some(whole) = location.above.first()
             && reports.status(cid)?.complete() == 0
         {
-            location.peers.extend(self.members_with(&reports, *whole)?.0);
+            location
+                .peers
+                .extend(self.members_with(&reports, *whole)?.0);
         }
         Ok(location)
     }
 
     /// Readers may use the other version of a pin's CID.
     fn held_version(&self, cid: Cid) -> Result<Cid, StateError> {
-        let v0 = Cid::new_v0(*cid.hash()).ok().filter(|v0| v0.codec() == cid.codec());
-        for version in [cid, Cid::new_v1(cid.codec(), *cid.hash())].into_iter().chain(v0) {
+        let v0 = Cid::new_v0(*cid.hash())
+            .ok()
+            .filter(|v0| v0.codec() == cid.codec());
+        for version in [cid, Cid::new_v1(cid.codec(), *cid.hash())]
+            .into_iter()
+            .chain(v0)
+        {
             if !self.raft.state().pins_of(&version, 1)?.is_empty() {
                 return Ok(version);
             }
@@ -48,17 +63,31 @@ impl PinTracker {
     }
 
     /// The members to ask for the block of a root, and whether they have only that block because the root is spread.
-    fn members_with(&self, reports: &RootCopies<'_>, root: Cid) -> Result<(Vec<PeerId>, bool), ClusterError> {
+    fn members_with(
+        &self,
+        reports: &RootCopies<'_>,
+        root: Cid,
+    ) -> Result<(Vec<PeerId>, bool), ClusterError> {
         let mut statuses = vec![reports.status(root)?];
         let spread = parts_in_place_of(self, &statuses[0])?;
         if let Some(spread) = &spread {
             let own_block = spread.parts.iter().filter(|part| part.count == 0);
-            statuses = own_block.map(|part| reports.status(part.root)).collect::<Result<_, _>>()?;
+            statuses = own_block
+                .map(|part| reports.status(part.root))
+                .collect::<Result<_, _>>()?;
         }
 
-        let mut peers: Vec<PeerId> = statuses.iter().flat_map(|status| status.holders()).collect();
+        let mut peers: Vec<PeerId> = statuses
+            .iter()
+            .flat_map(|status| status.holders())
+            .collect();
         if peers.is_empty() {
-            for (id, pin) in self.raft.state().pins_of(&root, MAX_RESULTS).map_err(storage)? {
+            for (id, pin) in self
+                .raft
+                .state()
+                .pins_of(&root, MAX_RESULTS)
+                .map_err(storage)?
+            {
                 match pin.task {
                     Some(_) => peers.extend(result_holders(self, &id, &pin)?),
                     None => peers.extend(self.origin_of(&pin).map_err(storage)?),
@@ -67,7 +96,11 @@ impl PinTracker {
 
             // A new leader has no reports yet.
             let copies = statuses.iter().flat_map(|status| &status.replicas);
-            peers.extend(copies.filter(|copy| copy.state == "away" && copy.reason.is_some()).map(|copy| copy.peer));
+            peers.extend(
+                copies
+                    .filter(|copy| copy.state == "away" && copy.reason.is_some())
+                    .map(|copy| copy.peer),
+            );
         }
 
         let mut seen = BTreeSet::new();
@@ -76,7 +109,10 @@ impl PinTracker {
     }
 
     /// The member that has probably added a pin, or the pin that this one is a part of.
-    pub(in crate::cluster::pins) fn origin_of(&self, pin: &PinRecord) -> Result<Option<PeerId>, StateError> {
+    pub(in crate::cluster::pins) fn origin_of(
+        &self,
+        pin: &PinRecord,
+    ) -> Result<Option<PeerId>, StateError> {
         let catalog = self.raft.state().catalog();
         if let Some(whole) = catalog.wholes_of(&pin.cid)?.first()
             && let Some(source) = catalog.spread(whole)?.and_then(|spread| spread.source)
@@ -105,16 +141,28 @@ impl PinTracker {
             return root;
         }
         let above = self.roots_above(root).unwrap_or_default();
-        above.into_iter().find(|whole| !is_manifest(whole)).unwrap_or(root)
+        above
+            .into_iter()
+            .find(|whole| !is_manifest(whole))
+            .unwrap_or(root)
     }
 
     pub(super) fn addresses_in(&self, location: &Location) -> BTreeMap<PeerId, Vec<Multiaddr>> {
         let peers = self.link.net.peers();
         let mut addresses = BTreeMap::new();
 
-        for peer in location.parts.iter().flat_map(|part| &part.peers).chain(&location.peers) {
+        for peer in location
+            .parts
+            .iter()
+            .flat_map(|part| &part.peers)
+            .chain(&location.peers)
+        {
             addresses.entry(*peer).or_insert_with(|| {
-                let mut known = if *peer == self.link.peer { peers.announce_addrs() } else { peers.addresses_of(peer) };
+                let mut known = if *peer == self.link.peer {
+                    peers.announce_addrs()
+                } else {
+                    peers.addresses_of(peer)
+                };
                 known.truncate(ADDRESSES_PER_MEMBER);
                 known
             });

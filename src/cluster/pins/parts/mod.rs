@@ -26,9 +26,14 @@ use crate::cluster::model::{ClusterError, storage};
 /// Parts are not cut again below so many levels. A chain of blocks would otherwise get a row for each block.
 const MAX_DEPTH: usize = 48;
 
-pub(super) async fn answer(leader: &PinTracker, request: PartsRequest) -> Result<PartsResponse, ClusterError> {
+pub(super) async fn answer(
+    leader: &PinTracker,
+    request: PartsRequest,
+) -> Result<PartsResponse, ClusterError> {
     Ok(match request {
-        PartsRequest::Limits(pool) => PartsResponse::Limits(leader.part_limits(pool.checked()?).map_err(storage)?),
+        PartsRequest::Limits(pool) => {
+            PartsResponse::Limits(leader.part_limits(pool.checked()?).map_err(storage)?)
+        }
         PartsRequest::Plan(pin) => PartsResponse::Plan(Box::new(leader.copy_plan(&pin)?)),
         PartsRequest::Locate(cid) => {
             let location = leader.locate(cid)?;
@@ -39,7 +44,11 @@ pub(super) async fn answer(leader: &PinTracker, request: PartsRequest) -> Result
     })
 }
 
-pub async fn ask(link: &Link, request: PartsRequest, timeout: Duration) -> Result<PartsResponse, ClusterError> {
+pub async fn ask(
+    link: &Link,
+    request: PartsRequest,
+    timeout: Duration,
+) -> Result<PartsResponse, ClusterError> {
     let request = RpcRequest::Holds(Box::new(HoldsRequest::Parts(request)));
     if let RpcResponse::Holds(response) = Box::pin(link.wait_for_leader(request, timeout)).await?
         && let HoldsResponse::Parts(response) = *response

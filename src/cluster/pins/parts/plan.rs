@@ -9,17 +9,30 @@ use crate::cluster::state::{PinId, group::Group};
 impl PinTracker {
     pub(super) fn copy_plan(&self, id: &PinId) -> Result<CopyPlan, ClusterError> {
         let state = self.raft.state();
-        let mut plan = CopyPlan { quota: self.quota(id).map_err(storage)?, ..CopyPlan::default() };
+        let mut plan = CopyPlan {
+            quota: self.quota(id).map_err(storage)?,
+            ..CopyPlan::default()
+        };
 
         // The result of a task has fitted on its worker.
-        let Some(pin) = state.pin(id).map_err(storage)?.filter(|pin| pin.task.is_none()) else { return Ok(plan) };
+        let Some(pin) = state
+            .pin(id)
+            .map_err(storage)?
+            .filter(|pin| pin.task.is_none())
+        else {
+            return Ok(plan);
+        };
         plan.is_spread = state.catalog().spread(&pin.cid).map_err(storage)?.is_some();
 
         let above = self.roots_above(pin.cid).map_err(storage)?;
         if let Some(whole) = above.first()
             && let Some(spread) = state.catalog().spread(whole).map_err(storage)?
         {
-            plan.part_of = spread.parts.into_iter().find(|part| part.root == pin.cid).map(|part| (*whole, part));
+            plan.part_of = spread
+                .parts
+                .into_iter()
+                .find(|part| part.root == pin.cid)
+                .map(|part| (*whole, part));
         }
 
         if above.len() < MAX_DEPTH
@@ -27,7 +40,11 @@ impl PinTracker {
         {
             let has_whole_copy = RootCopies::new(self)?.status(pin.cid)?.complete() > 0;
             plan.cut = Some(CutPlan {
-                above: if above.is_empty() { limits.whole_pin() } else { limits.whole_part() },
+                above: if above.is_empty() {
+                    limits.whole_pin()
+                } else {
+                    limits.whole_part()
+                },
                 prefers_whole: has_whole_copy || (above.is_empty() && !limits.can_share),
                 limits,
             });

@@ -19,9 +19,14 @@ use crate::cluster::pins::{
 const MAX_WAITING: usize = 64;
 
 /// `None` if the root is not spread.
-pub(super) async fn measure(leader: &PinTracker, root: Cid) -> Result<Option<SpreadSize>, ClusterError> {
+pub(super) async fn measure(
+    leader: &PinTracker,
+    root: Cid,
+) -> Result<Option<SpreadSize>, ClusterError> {
     let status = RootCopies::new(leader)?.status(root)?;
-    let Some(spread) = parts_in_place_of(leader, &status)? else { return Ok(None) };
+    let Some(spread) = parts_in_place_of(leader, &status)? else {
+        return Ok(None);
+    };
 
     let mut by_holder: BTreeMap<PeerId, Vec<Cid>> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
@@ -35,7 +40,10 @@ pub(super) async fn measure(leader: &PinTracker, root: Cid) -> Result<Option<Spr
         }
     }
 
-    Ok(Some(SpreadSize { bytes: total(leader, by_holder).await, waiting }))
+    Ok(Some(SpreadSize {
+        bytes: total(leader, by_holder).await,
+        waiting,
+    }))
 }
 
 async fn total(leader: &PinTracker, mut by_holder: BTreeMap<PeerId, Vec<Cid>>) -> Option<u64> {
@@ -44,12 +52,17 @@ async fn total(leader: &PinTracker, mut by_holder: BTreeMap<PeerId, Vec<Cid>>) -
     while !by_holder.is_empty() {
         let mut requests = Vec::new();
         for (holder, parts) in &mut by_holder {
-            requests.push((*holder, HoldsRequest::Sizes(parts.split_off(parts.len().saturating_sub(PAGE)))));
+            requests.push((
+                *holder,
+                HoldsRequest::Sizes(parts.split_off(parts.len().saturating_sub(PAGE))),
+            ));
         }
 
         let mut answers = ask_members(leader, requests, MEMBERS_TIMEOUT).await;
         for holder in by_holder.keys() {
-            let HoldsResponse::Sizes(sizes) = answers.remove(holder)? else { return None };
+            let HoldsResponse::Sizes(sizes) = answers.remove(holder)? else {
+                return None;
+            };
             for size in sizes {
                 bytes = bytes.saturating_add(size?);
             }

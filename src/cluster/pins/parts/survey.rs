@@ -29,7 +29,13 @@ pub(super) struct PartWalk<'a> {
 impl<'a> PartWalk<'a> {
     pub fn new(tracker: &'a PinTracker, spread: Spread) -> Result<Self, ClusterError> {
         let pending = spread.parts.into_iter().map(|part| (0, part)).collect();
-        Ok(PartWalk { tracker, reports: RootCopies::new(tracker)?, pending, seen: HashSet::new(), route: Vec::new() })
+        Ok(PartWalk {
+            tracker,
+            reports: RootCopies::new(tracker)?,
+            pending,
+            seen: HashSet::new(),
+            route: Vec::new(),
+        })
     }
 
     pub async fn next(&mut self) -> Result<Option<PinStatus>, ClusterError> {
@@ -42,8 +48,11 @@ impl<'a> PartWalk<'a> {
             self.route.push(part);
 
             let status = self.reports.status(part.root)?;
-            let Some(spread) = parts_in_place_of(self.tracker, &status)? else { return Ok(Some(status)) };
-            self.pending.extend(spread.parts.into_iter().map(|part| (depth + 1, part)));
+            let Some(spread) = parts_in_place_of(self.tracker, &status)? else {
+                return Ok(Some(status));
+            };
+            self.pending
+                .extend(spread.parts.into_iter().map(|part| (depth + 1, part)));
         }
         Ok(None)
     }
@@ -53,14 +62,27 @@ impl<'a> PartWalk<'a> {
 ///
 /// Holders report what they lack, so a record that they are not given looks pinned. Its status must therefore be read
 /// before this call, never after it.
-pub fn parts_in_place_of(tracker: &PinTracker, status: &PinStatus) -> Result<Option<Spread>, ClusterError> {
-    let spread = tracker.raft.state().catalog().spread(&status.cid).map_err(storage)?;
+pub fn parts_in_place_of(
+    tracker: &PinTracker,
+    status: &PinStatus,
+) -> Result<Option<Spread>, ClusterError> {
+    let spread = tracker
+        .raft
+        .state()
+        .catalog()
+        .spread(&status.cid)
+        .map_err(storage)?;
     Ok(spread.filter(|spread| !spread.keeps_whole || status.complete() == 0))
 }
 
 /// Gives the status of a spread pin's record the copies of its weakest part. Returns `None` for a whole pin.
-pub async fn survey(tracker: &PinTracker, status: &mut PinStatus) -> Result<Option<PartsSummary>, ClusterError> {
-    let Some(spread) = parts_in_place_of(tracker, status)? else { return Ok(None) };
+pub async fn survey(
+    tracker: &PinTracker,
+    status: &mut PinStatus,
+) -> Result<Option<PartsSummary>, ClusterError> {
+    let Some(spread) = parts_in_place_of(tracker, status)? else {
+        return Ok(None);
+    };
     let mut walk = PartWalk::new(tracker, spread)?;
     let mut summary = PartsSummary::default();
     let mut members = HashSet::new();
@@ -73,11 +95,22 @@ pub async fn survey(tracker: &PinTracker, status: &mut PinStatus) -> Result<Opti
 
         if holders.len() < status.target as usize {
             summary.lacking += 1;
-            let position = summary.at_risk.partition_point(|other| other.holders.len() <= holders.len());
-            summary.at_risk.insert(position, PartAtRisk { route: walk.route.clone(), holders });
+            let position = summary
+                .at_risk
+                .partition_point(|other| other.holders.len() <= holders.len());
+            summary.at_risk.insert(
+                position,
+                PartAtRisk {
+                    route: walk.route.clone(),
+                    holders,
+                },
+            );
             summary.at_risk.truncate(MAX_AT_RISK);
         }
-        if weakest.as_ref().is_none_or(|weakest| strength(&part) < strength(weakest)) {
+        if weakest
+            .as_ref()
+            .is_none_or(|weakest| strength(&part) < strength(weakest))
+        {
             weakest = Some(part);
         }
     }
@@ -90,5 +123,10 @@ pub async fn survey(tracker: &PinTracker, status: &mut PinStatus) -> Result<Opti
 /// Of two parts with equally many copies, the one that callers would wait for longer is the weaker.
 fn strength(part: &PinStatus) -> (usize, bool, bool, bool) {
     let has_none = |state: &str| part.replicas.iter().all(|copy| copy.state != state);
-    (part.complete(), !part.is_being_copied(), has_none("failed"), has_none("away"))
+    (
+        part.complete(),
+        !part.is_being_copied(),
+        has_none("failed"),
+        has_none("away"),
+    )
 }

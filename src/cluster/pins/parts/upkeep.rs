@@ -22,7 +22,9 @@ impl PinTracker {
             if let Err(error) = Box::pin(self.tend_once()).await {
                 tracing::debug!(%error, "spread pins are updated later");
             }
-            self.raft.next_turn(INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
+            self.raft
+                .next_turn(INTERVAL.max(began.elapsed() * PAUSE_FACTOR))
+                .await;
         }
     }
 
@@ -32,7 +34,9 @@ impl PinTracker {
 
         let mut ended = Vec::new();
         for root in kept_whole {
-            let Some((_, newest)) = state.records_of(&root).map_err(storage)?.pop() else { continue };
+            let Some((_, newest)) = state.records_of(&root).map_err(storage)?.pop() else {
+                continue;
+            };
             if RootCopies::new(self)?.all_lack(root)? || self.are_parts_copied(root).await? {
                 ended.push((root, newest.index));
             }
@@ -44,13 +48,20 @@ impl PinTracker {
         // Every change of the catalog updates some outdated parts.
         let has_outdated_parts = state.catalog().has_outdated_parts().map_err(storage)?;
         if has_outdated_parts || !ended.is_empty() {
-            self.link.propose_one(Command::Catalog(Box::new(Change::DropWhole(ended))), LOG_LIMIT).await?;
+            self.link
+                .propose_one(
+                    Command::Catalog(Box::new(Change::DropWhole(ended))),
+                    LOG_LIMIT,
+                )
+                .await?;
         }
         Ok(())
     }
 
     async fn are_parts_copied(&self, root: Cid) -> Result<bool, ClusterError> {
-        let Some(spread) = self.raft.state().catalog().spread(&root).map_err(storage)? else { return Ok(false) };
+        let Some(spread) = self.raft.state().catalog().spread(&root).map_err(storage)? else {
+            return Ok(false);
+        };
 
         let mut walk = PartWalk::new(self, spread)?;
         while let Some(part) = walk.next().await? {

@@ -26,7 +26,13 @@ pub struct Loads<'a> {
 
 impl<'a> Loads<'a> {
     pub fn new(conditions: &'a Conditions, loads: HashMap<NodeId, u64>, unit: u64) -> Self {
-        let mut new = Loads { conditions, loads, unit, by_need: BTreeMap::new(), means: BTreeMap::new() };
+        let mut new = Loads {
+            conditions,
+            loads,
+            unit,
+            by_need: BTreeMap::new(),
+            means: BTreeMap::new(),
+        };
 
         let mut of_classes: BTreeMap<Class, (f64, f64)> = BTreeMap::new();
         let mut of_roles = [(0.0, 0.0); 2];
@@ -35,7 +41,10 @@ impl<'a> Loads<'a> {
             let need = new.need(node);
             new.by_need.entry(class).or_default().insert((need, node));
 
-            for (load, weight) in [of_classes.entry(class).or_default(), &mut of_roles[usize::from(class.0)]] {
+            for (load, weight) in [
+                of_classes.entry(class).or_default(),
+                &mut of_roles[usize::from(class.0)],
+            ] {
                 *load += new.load(node) as f64;
                 *weight += conditions.topology.weight(node);
             }
@@ -43,7 +52,8 @@ impl<'a> Loads<'a> {
 
         for (class, (load, weight)) in of_classes {
             let (total_load, total_weight) = of_roles[usize::from(class.0)];
-            new.means.insert(class, f64::min(load / weight, total_load / total_weight));
+            new.means
+                .insert(class, f64::min(load / weight, total_load / total_weight));
         }
         new
     }
@@ -64,24 +74,35 @@ impl<'a> Loads<'a> {
 
     pub fn is_below_mean(&self, node: NodeId) -> bool {
         // Half a pin, against rounding.
-        self.means.get(&self.class(node)).is_none_or(|mean| self.fill(node, 0.5) < *mean)
+        self.means
+            .get(&self.class(node))
+            .is_none_or(|mean| self.fill(node, 0.5) < *mean)
     }
 
     pub fn need(&self, node: NodeId) -> Need {
         // The bits of positive numbers sort as the numbers do.
-        (self.conditions.room(node), self.fill(node, self.unit as f64).to_bits(), rank(self.load(node), node))
+        (
+            self.conditions.room(node),
+            self.fill(node, self.unit as f64).to_bits(),
+            rank(self.load(node), node),
+        )
     }
 
     /// The first `count` members of each class, beside the holders.
     pub fn neediest(&self, holders: &[NodeId], count: usize) -> impl Iterator<Item = NodeId> {
         self.by_need.values().flat_map(move |class| {
-            class.iter().map(|(_, node)| *node).filter(move |node| !holders.contains(node)).take(count)
+            class
+                .iter()
+                .map(|(_, node)| *node)
+                .filter(move |node| !holders.contains(node))
+                .take(count)
         })
     }
 
     pub fn add(&mut self, node: NodeId, amount: i64) {
         let before = self.need(node);
-        self.loads.insert(node, self.load(node).saturating_add_signed(amount));
+        self.loads
+            .insert(node, self.load(node).saturating_add_signed(amount));
         let after = self.need(node);
 
         let class = self.class(node);

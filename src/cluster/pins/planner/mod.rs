@@ -65,14 +65,23 @@ impl Conditions {
     }
 
     fn members_that_are(&self, fitness: Fitness) -> impl Iterator<Item = NodeId> {
-        self.members.iter().filter(move |(_, is)| **is == fitness).map(|(node, _)| *node)
+        self.members
+            .iter()
+            .filter(move |(_, is)| **is == fitness)
+            .map(|(node, _)| *node)
     }
 
     /// The width down to which subgroups split.
     fn narrowest(&self) -> u64 {
-        let staying = self.members_that_are(Fitness::Fit).chain(self.members_that_are(Fitness::Away));
-        let workers = staying.filter(|node| !self.topology.is_master(node)).count();
-        let per_group = (workers * SUBGROUPS_PER_WORKER).div_ceil(GROUPS).next_power_of_two();
+        let staying = self
+            .members_that_are(Fitness::Fit)
+            .chain(self.members_that_are(Fitness::Away));
+        let workers = staying
+            .filter(|node| !self.topology.is_master(node))
+            .count();
+        let per_group = (workers * SUBGROUPS_PER_WORKER)
+            .div_ceil(GROUPS)
+            .next_power_of_two();
         (256 / per_group as u64).max(1)
     }
 }
@@ -113,25 +122,47 @@ pub struct Planner {
 
 impl Planner {
     /// At most one change for each subgroup.
-    pub fn plan(&mut self, conditions: &Conditions, all: &[Held], reported: &dyn Reported) -> Changes {
+    pub fn plan(
+        &mut self,
+        conditions: &Conditions,
+        all: &[Held],
+        reported: &dyn Reported,
+    ) -> Changes {
         // Pools are evened separately: the pins of one may be far larger than those of another.
         let mut by_pool: BTreeMap<Pool, Vec<&Held>> = BTreeMap::new();
         for held in all {
-            by_pool.entry(held.subgroup.group.pool).or_default().push(held);
+            by_pool
+                .entry(held.subgroup.group.pool)
+                .or_default()
+                .push(held);
         }
         let mut pools = BTreeMap::new();
         for (pool, held) in by_pool {
-            pools
-                .insert(pool, PoolPlan::new(conditions, reported, pool.copies(conditions.copies), &held, &self.donors));
+            pools.insert(
+                pool,
+                PoolPlan::new(
+                    conditions,
+                    reported,
+                    pool.copies(conditions.copies),
+                    &held,
+                    &self.donors,
+                ),
+            );
         }
 
         let mut changes = Changes::new();
         let mut for_each = |decide: &dyn Fn(&mut PoolPlan<'_>, &Held) -> Option<Change>| {
             // Empty subgroups last: they even out what the others leave.
-            for held in all.iter().filter(|held| held.pins > 0).chain(all.iter().filter(|held| held.pins == 0)) {
+            for held in all
+                .iter()
+                .filter(|held| held.pins > 0)
+                .chain(all.iter().filter(|held| held.pins == 0))
+            {
                 if changes.len() < MAX_CHANGES
                     && !changes.contains_key(&held.subgroup)
-                    && let Some(change) = pools.get_mut(&held.subgroup.group.pool).and_then(|pool| decide(pool, held))
+                    && let Some(change) = pools
+                        .get_mut(&held.subgroup.group.pool)
+                        .and_then(|pool| decide(pool, held))
                 {
                     changes.insert(held.subgroup, change);
                 }
@@ -142,9 +173,10 @@ impl Planner {
         for_each(&|pool, held| pool.repair(held).map(Change::Holders));
 
         let narrowest = conditions.narrowest();
-        let is_coarse = |held: &Held| held.subgroup.width() > narrowest && held.pins >= MIN_PINS_TO_SPLIT;
-        let is_splitting =
-            conditions.mode == Mode::Split && for_each(&|pool, held| is_coarse(held).then(|| pool.split(held)));
+        let is_coarse =
+            |held: &Held| held.subgroup.width() > narrowest && held.pins >= MIN_PINS_TO_SPLIT;
+        let is_splitting = conditions.mode == Mode::Split
+            && for_each(&|pool, held| is_coarse(held).then(|| pool.split(held)));
 
         // Moving coarse subgroups would overshoot.
         if conditions.mode >= Mode::Balance && !is_splitting {

@@ -49,7 +49,9 @@ impl<'a> PoolPlan<'a> {
         let mut widths = HashMap::new();
         for held in all {
             for node in &held.holders {
-                if held.holders.len() > copies.target && former_donors.get(&held.subgroup) == Some(node) {
+                if held.holders.len() > copies.target
+                    && former_donors.get(&held.subgroup) == Some(node)
+                {
                     donors.insert(held.subgroup, *node);
                 } else {
                     *pins.entry(*node).or_default() += held.pins;
@@ -58,14 +60,19 @@ impl<'a> PoolPlan<'a> {
             }
         }
 
-        let mean = |size: fn(&Held) -> u64| all.iter().map(|held| size(held)).sum::<u64>() / all.len().max(1) as u64;
+        let mean = |size: fn(&Held) -> u64| {
+            all.iter().map(|held| size(held)).sum::<u64>() / all.len().max(1) as u64
+        };
         PoolPlan {
             conditions,
             reported,
             copies,
             pins: Loads::new(conditions, pins, mean(|held| held.pins).max(SLACK_PINS)),
             widths: Loads::new(conditions, widths, mean(|held| held.subgroup.width())),
-            away: conditions.members_that_are(Fitness::Away).take(copies.target).collect(),
+            away: conditions
+                .members_that_are(Fitness::Away)
+                .take(copies.target)
+                .collect(),
             donors,
         }
     }
@@ -73,7 +80,13 @@ impl<'a> PoolPlan<'a> {
     /// Both halves continue a running move.
     pub fn split(&mut self, held: &Held) -> Change {
         if let Some(donor) = self.donors.get(&held.subgroup).copied() {
-            self.donors.extend(held.subgroup.halves().into_iter().flatten().map(|half| (half, donor)));
+            self.donors.extend(
+                held.subgroup
+                    .halves()
+                    .into_iter()
+                    .flatten()
+                    .map(|half| (half, donor)),
+            );
         }
         Change::Split
     }
@@ -93,7 +106,11 @@ impl<'a> PoolPlan<'a> {
         for node in next.iter().filter(|node| !held.holders.contains(node)) {
             self.count(held, *node, 1);
         }
-        for node in held.holders.iter().filter(|node| !next.contains(node) && Some(**node) != donor) {
+        for node in held
+            .holders
+            .iter()
+            .filter(|node| !next.contains(node) && Some(**node) != donor)
+        {
             self.count(held, *node, -1);
         }
         Some(next)
@@ -106,14 +123,27 @@ impl<'a> PoolPlan<'a> {
         }
 
         let loads = self.loads_for(held);
-        let mut donors = Vec::from_iter(held.holders.iter().copied().filter(|node| !loads.is_below_mean(*node)));
-        donors.retain(|donor| loads.neediest(&held.holders, 1).any(|node| self.is_worth_moving(held, *donor, node)));
+        let mut donors = Vec::from_iter(
+            held.holders
+                .iter()
+                .copied()
+                .filter(|node| !loads.is_below_mean(*node)),
+        );
+        donors.retain(|donor| {
+            loads
+                .neediest(&held.holders, 1)
+                .any(|node| self.is_worth_moving(held, *donor, node))
+        });
         donors.sort_by_key(|donor| loads.need(*donor));
 
         let (donor, recipient, next) = donors.into_iter().rev().find_map(|donor| {
             let next = self.step(held, &self.members_for(held), Some(donor));
-            let recipient = next.iter().copied().find(|node| !held.holders.contains(node))?;
-            self.is_worth_moving(held, donor, recipient).then_some((donor, recipient, next))
+            let recipient = next
+                .iter()
+                .copied()
+                .find(|node| !held.holders.contains(node))?;
+            self.is_worth_moving(held, donor, recipient)
+                .then_some((donor, recipient, next))
         })?;
 
         self.count(held, donor, -1);
@@ -123,7 +153,11 @@ impl<'a> PoolPlan<'a> {
     }
 
     fn loads_for(&self, held: &Held) -> &Loads<'a> {
-        if held.pins > 0 { &self.pins } else { &self.widths }
+        if held.pins > 0 {
+            &self.pins
+        } else {
+            &self.widths
+        }
     }
 
     fn count(&mut self, held: &Held, node: NodeId, sign: i64) {
@@ -132,8 +166,17 @@ impl<'a> PoolPlan<'a> {
     }
 
     /// The common case, which needs no look at other members.
-    fn is_well_placed(&self, &Held { subgroup, ref holders, .. }: &Held) -> bool {
-        let Conditions { members, topology, .. } = self.conditions;
+    fn is_well_placed(
+        &self,
+        &Held {
+            subgroup,
+            ref holders,
+            ..
+        }: &Held,
+    ) -> bool {
+        let Conditions {
+            members, topology, ..
+        } = self.conditions;
         let is_sound = |node: &NodeId| {
             members.get(node) == Some(&Fitness::Fit)
                 && !topology.is_master(node)
@@ -154,7 +197,11 @@ impl<'a> PoolPlan<'a> {
             return false;
         }
 
-        let (size, slack) = if held.pins > 0 { (held.pins, SLACK_PINS as f64) } else { (held.subgroup.width(), 0.0) };
+        let (size, slack) = if held.pins > 0 {
+            (held.pins, SLACK_PINS as f64)
+        } else {
+            (held.subgroup.width(), 0.0)
+        };
         let loads = self.loads_for(held);
         let is_uneven = || loads.fill(donor, -slack) > TOLERANCE * loads.fill(recipient, slack);
         // A new member takes its share even of a few pins, which may be large.
@@ -164,32 +211,67 @@ impl<'a> PoolPlan<'a> {
 
     /// The holders of a subgroup and the candidates for it, with their fitness for it.
     fn members_for(&self, held: &Held) -> BTreeMap<NodeId, Fitness> {
-        let &Held { subgroup, ref holders, .. } = held;
-        let Conditions { mode, members: all, topology, .. } = self.conditions;
+        let &Held {
+            subgroup,
+            ref holders,
+            ..
+        } = held;
+        let Conditions {
+            mode,
+            members: all,
+            topology,
+            ..
+        } = self.conditions;
         let target = self.copies.target;
 
         let mut members = if *mode == Mode::Hash {
             all.clone()
         } else {
-            let nodes = holders.iter().chain(&self.away).copied().chain(self.loads_for(held).neediest(holders, target));
-            nodes.filter_map(|node| Some((node, *all.get(&node)?))).collect()
+            let nodes = holders
+                .iter()
+                .chain(&self.away)
+                .copied()
+                .chain(self.loads_for(held).neediest(holders, target));
+            nodes
+                .filter_map(|node| Some((node, *all.get(&node)?)))
+                .collect()
         };
 
         // Content that no holder has is no fault of theirs, unless they are full.
-        let is_available = holders.iter().any(|node| self.reported.is_complete(subgroup, *node));
+        let is_available = holders
+            .iter()
+            .any(|node| self.reported.is_complete(subgroup, *node));
         let lacks_space = |node: &NodeId| self.reported.lacks_space(subgroup, *node);
-        let fails = |node: &NodeId| lacks_space(node) || is_available && self.reported.has_failed(subgroup, *node);
+        let fails = |node: &NodeId| {
+            lacks_space(node) || is_available && self.reported.has_failed(subgroup, *node)
+        };
 
         // The limits keep a group from spreading to all members; beyond them only masters substitute.
         let is_full = holders.iter().any(lacks_space);
-        let failing = holders.iter().filter(|node| all.get(node) == Some(&Fitness::Fit) && fails(node)).count();
-        let is_exhausted = failing > if is_full { FULL_TARGETS * target } else { target };
+        let failing = holders
+            .iter()
+            .filter(|node| all.get(node) == Some(&Fitness::Fit) && fails(node))
+            .count();
+        let is_exhausted = failing
+            > if is_full {
+                FULL_TARGETS * target
+            } else {
+                target
+            };
         let is_useless = |node: &NodeId| {
-            is_exhausted && !topology.is_master(node) || is_full && self.conditions.room(*node) == Room::Full
+            is_exhausted && !topology.is_master(node)
+                || is_full && self.conditions.room(*node) == Room::Full
         };
 
-        for (node, fitness) in members.iter_mut().filter(|(_, fitness)| **fitness == Fitness::Fit) {
-            let is_failing = if holders.contains(node) { fails(node) } else { is_useless(node) };
+        for (node, fitness) in members
+            .iter_mut()
+            .filter(|(_, fitness)| **fitness == Fitness::Fit)
+        {
+            let is_failing = if holders.contains(node) {
+                fails(node)
+            } else {
+                is_useless(node)
+            };
             if is_failing {
                 *fitness = Fitness::Failing;
             }
@@ -197,12 +279,28 @@ impl<'a> PoolPlan<'a> {
         members
     }
 
-    fn step(&self, held: &Held, members: &BTreeMap<NodeId, Fitness>, donor: Option<NodeId>) -> Vec<NodeId> {
-        let &Held { subgroup, ref holders, .. } = held;
+    fn step(
+        &self,
+        held: &Held,
+        members: &BTreeMap<NodeId, Fitness>,
+        donor: Option<NodeId>,
+    ) -> Vec<NodeId> {
+        let &Held {
+            subgroup,
+            ref holders,
+            ..
+        } = held;
         let topology = &self.conditions.topology;
         let is_complete = |node| self.reported.is_complete(subgroup, node);
         if self.conditions.mode == Mode::Hash {
-            return next_holders_with(topology, subgroup.group.byte, holders, members, is_complete, self.copies);
+            return next_holders_with(
+                topology,
+                subgroup.group.byte,
+                holders,
+                members,
+                is_complete,
+                self.copies,
+            );
         }
 
         let claim = |node| match holders.contains(&node) {
@@ -217,15 +315,22 @@ impl<'a> PoolPlan<'a> {
 
     /// Releases a holder that has no space for a subgroup, once the target is complete on others.
     fn without_full_holder(&self, held: &Held) -> Option<Vec<NodeId>> {
-        let mut full = held.holders.iter().filter(|node| self.reported.lacks_space(held.subgroup, **node));
+        let mut full = held
+            .holders
+            .iter()
+            .filter(|node| self.reported.lacks_space(held.subgroup, **node));
         full.find_map(|node| {
             let mut members = self.members_for(held);
             members.insert(*node, Fitness::Lost);
-            let rest = Held { holders: self.step(held, &members, None), ..*held };
+            let rest = Held {
+                holders: self.step(held, &members, None),
+                ..*held
+            };
 
             // It stays if it would be chosen again, as the only member of a zone or in place of a master.
             members.insert(*node, Fitness::Fit);
-            let stays = rest.holders.contains(node) || self.step(&rest, &members, None).contains(node);
+            let stays =
+                rest.holders.contains(node) || self.step(&rest, &members, None).contains(node);
             (!stays).then_some(rest.holders)
         })
     }

@@ -42,7 +42,11 @@ impl World {
     fn new(workers: u64, groups: usize) -> World {
         let conditions = Conditions {
             mode: Mode::Split,
-            copies: Copies { min: 1, target: 2, max: 3 },
+            copies: Copies {
+                min: 1,
+                target: 2,
+                max: 3,
+            },
             members: (0..workers).map(|n| (NodeId(n), Fitness::Fit)).collect(),
             topology: Topology::default(),
             rooms: BTreeMap::new(),
@@ -99,9 +103,15 @@ impl World {
     fn copy(&mut self) {
         let mut loads = self.loads();
         self.refused.clear();
-        self.conditions.rooms.values_mut().for_each(|room| *room = Room::Scarce);
+        self.conditions
+            .rooms
+            .values_mut()
+            .for_each(|room| *room = Room::Scarce);
 
-        let wanted = self.holders.iter().flat_map(|(subgroup, nodes)| nodes.iter().map(|node| (*subgroup, *node)));
+        let wanted = self
+            .holders
+            .iter()
+            .flat_map(|(subgroup, nodes)| nodes.iter().map(|node| (*subgroup, *node)));
         for (subgroup, node) in Vec::from_iter(wanted.filter(|copy| !self.stored.contains(copy))) {
             let (_, bytes) = self.size(subgroup);
             let load = loads.entry(node).or_default();
@@ -118,23 +128,43 @@ impl World {
 
     /// Applies one plan, and checks that it gives up no needed copy. Returns whether anything has changed.
     fn turn(&mut self) -> bool {
-        let held = |(subgroup, holders)| Held { subgroup, holders, pins: self.size(subgroup).0 };
+        let held = |(subgroup, holders)| Held {
+            subgroup,
+            holders,
+            pins: self.size(subgroup).0,
+        };
         let all = Vec::from_iter(self.holders.clone().into_iter().map(held));
         let mut planner = std::mem::take(&mut self.planner);
         let changes = planner.plan(&self.conditions, &all, &*self);
         self.planner = planner;
 
-        let able = self.conditions.members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).count();
+        let able = self
+            .conditions
+            .members
+            .values()
+            .filter(|is| matches!(is, Fitness::Fit | Fitness::Away))
+            .count();
         for (subgroup, change) in &changes {
             let before = self.holders.remove(subgroup).unwrap();
-            let having = Vec::from_iter(before.iter().copied().filter(|node| self.stored.remove(&(*subgroup, *node))));
+            let having = Vec::from_iter(
+                before
+                    .iter()
+                    .copied()
+                    .filter(|node| self.stored.remove(&(*subgroup, *node))),
+            );
             let (parts, holders) = match change {
                 Change::Holders(holders) => (vec![*subgroup], holders),
                 Change::Split => (subgroup.halves().unwrap().to_vec(), &before),
             };
 
             let kept = Vec::from_iter(having.iter().filter(|node| holders.contains(node)));
-            assert!(kept.len() >= having.len().min(able.clamp(1, self.conditions.copies.target)), "{change:?}");
+            assert!(
+                kept.len()
+                    >= having
+                        .len()
+                        .min(able.clamp(1, self.conditions.copies.target)),
+                "{change:?}"
+            );
             for part in parts {
                 self.holders.insert(part, holders.clone());
                 self.stored.extend(kept.iter().map(|node| (part, **node)));
@@ -163,10 +193,16 @@ fn a_growing_cluster_stays_even_and_copies_little_more_than_it_must() {
     assert_eq!(world.holders.len(), GROUPS);
 
     for (before, workers) in [(8, 30), (30, 31)] {
-        world.conditions.members.extend((before..workers).map(|n| (NodeId(n), Fitness::Fit)));
+        world
+            .conditions
+            .members
+            .extend((before..workers).map(|n| (NodeId(n), Fitness::Fit)));
         let least = total / workers * (workers - before);
         let copied = world.settle();
-        assert!(copied < least / 10 * 11, "{copied} bytes were copied, where {least} do");
+        assert!(
+            copied < least / 10 * 11,
+            "{copied} bytes were copied, where {least} do"
+        );
         assert!(world.fullest_over_mean() < 1.1, "{:?}", world.loads());
     }
     assert_eq!(world.holders.len(), 4 * GROUPS);
@@ -194,7 +230,10 @@ fn a_thousand_workers_share_100_terabytes_evenly() {
 #[test]
 fn five_of_six_small_workers_keep_two_copies_of_what_nearly_fills_them() {
     for seed in 0..16 {
-        let mut world = World { capacity: 240 * MIB, ..World::new(6, GROUPS) };
+        let mut world = World {
+            capacity: 240 * MIB,
+            ..World::new(6, GROUPS)
+        };
         world.settle();
         let parts = 100 + seed % 16 * 10;
         world.pin(seed, parts, 500 * MIB / parts);
@@ -202,7 +241,12 @@ fn five_of_six_small_workers_keep_two_copies_of_what_nearly_fills_them() {
 
         world.wipe(NodeId(seed % 6));
         world.settle();
-        assert_eq!((world.stored.len(), world.refused.len()), (2 * GROUPS, 0), "seed {seed}: {:?}", world.loads());
+        assert_eq!(
+            (world.stored.len(), world.refused.len()),
+            (2 * GROUPS, 0),
+            "seed {seed}: {:?}",
+            world.loads()
+        );
     }
 }
 
@@ -213,11 +257,26 @@ fn loads_follow_capacity() {
     let total = world.settle();
 
     let capacities = BTreeMap::from_iter((0..).map(NodeId).zip([1, 2, 3, 4]));
-    let sites = capacities.iter().map(|(node, &capacity)| (*node, Site { zone: None, capacity })).collect();
+    let sites = capacities
+        .iter()
+        .map(|(node, &capacity)| {
+            (
+                *node,
+                Site {
+                    zone: None,
+                    capacity,
+                },
+            )
+        })
+        .collect();
     world.conditions.topology = Topology::new(Vec::new(), &sites);
     world.settle();
     for (node, load) in world.loads() {
-        assert!(load.abs_diff(total / 10 * capacities[&node]) < load / 10, "{:?}", world.loads());
+        assert!(
+            load.abs_diff(total / 10 * capacities[&node]) < load / 10,
+            "{:?}",
+            world.loads()
+        );
     }
 }
 
@@ -273,5 +332,8 @@ fn a_group_splits_while_its_move_waits_for_a_silent_holder() {
     assert_eq!(world.holders.len(), 2 * GROUPS);
 
     world.conditions.members.insert(NodeId(0), Fitness::Fit);
-    assert!(copied + world.settle() < total / 8, "the moves have begun again");
+    assert!(
+        copied + world.settle() < total / 8,
+        "the moves have begun again"
+    );
 }

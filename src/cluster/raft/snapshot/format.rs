@@ -75,12 +75,18 @@ pub(super) struct Head {
 
 impl Head {
     pub(super) fn new(meta: &SnapshotMetaOf, tables: &[&str]) -> Self {
-        Head { meta: meta.clone(), tables: tables.iter().map(|table| (*table).to_owned()).collect() }
+        Head {
+            meta: meta.clone(),
+            tables: tables.iter().map(|table| (*table).to_owned()).collect(),
+        }
     }
 }
 
 pub(super) fn bad(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("damaged snapshot: {}", what.into()))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("damaged snapshot: {}", what.into()),
+    )
 }
 
 /// The hash of a state: the name of every table in order, each followed by its rows.
@@ -93,7 +99,11 @@ pub(super) struct StateHash<'t, T> {
 
 impl<'t, T: AsRef<str>> StateHash<'t, T> {
     pub(super) fn new(tables: &'t [T]) -> Self {
-        StateHash { hash: Sha256::new(), tables, begun: 0 }
+        StateHash {
+            hash: Sha256::new(),
+            tables,
+            begun: 0,
+        }
     }
 
     /// Adds a row and returns its table's index; none if the table is unknown or precedes that of the last row.
@@ -192,13 +202,19 @@ pub(super) fn write_as(
     let mut rows = Vec::with_capacity(FRAME_BYTES + 4096);
     let mut hash = StateHash::new(tables);
     let (mut unchecked, mut unsupported) = (0, false);
-    let all: Vec<&str> = [RAFT_TABLE].into_iter().chain(live.iter().copied()).collect();
+    let all: Vec<&str> = [RAFT_TABLE]
+        .into_iter()
+        .chain(live.iter().copied())
+        .collect();
     let dumped = kv.dump(&all, &mut |table, key, value| {
         // `RAFT_TABLE` comes first: a state with rows has the record of the last applied entry.
         if table == RAFT_TABLE {
             if key == APPLIED {
                 let applied: Applied = decode_small(value)?;
-                let found = SnapshotMetaOf { last_log_id: applied.last, last_membership: applied.membership };
+                let found = SnapshotMetaOf {
+                    last_log_id: applied.last,
+                    last_membership: applied.membership,
+                };
                 write_frame(&mut out, META, &encode(&found))?;
                 meta = Some(found);
             }
@@ -237,7 +253,9 @@ pub(super) fn write_as(
         write_frame(&mut out, ROWS, &rows)?;
     }
     write_frame(&mut out, END, &hash.finish())?;
-    out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
+    out.into_inner()
+        .map_err(io::IntoInnerError::into_error)?
+        .sync_all()?;
     Ok(Some(meta))
 }
 
@@ -265,11 +283,13 @@ fn open_frames(from: &mut impl Read) -> io::Result<(SnapshotMetaOf, Vec<String>)
         _ => return Err(bad("not a snapshot of this version")),
     };
     match (read_frame(from)?, format) {
-        ((META, body), Format::One) => {
-            Ok((decode_small(&body)?, TABLES_1.iter().map(|table| (*table).to_owned()).collect()))
-        }
+        ((META, body), Format::One) => Ok((
+            decode_small(&body)?,
+            TABLES_1.iter().map(|table| (*table).to_owned()).collect(),
+        )),
         ((META, body), Format::Two) => {
-            let head: Head = cbor::from_slice(&body, MAX_RECORD_BYTES).map_err(|e| bad(e.to_string()))?;
+            let head: Head =
+                cbor::from_slice(&body, MAX_RECORD_BYTES).map_err(|e| bad(e.to_string()))?;
             if head.tables.len() > MAX_TABLES {
                 return Err(bad(format!("it names {} tables", head.tables.len())));
             }
@@ -286,7 +306,11 @@ pub(crate) fn check(path: &Path) -> io::Result<SnapshotMetaOf> {
 
 /// [`check`] for any reader of the file's bytes.
 pub(super) fn check_from(from: &mut impl Read) -> io::Result<SnapshotMetaOf> {
-    read_from(&mut BufReader::with_capacity(FRAME_BYTES, from), &STATE_TABLES, |_, _, _| {})
+    read_from(
+        &mut BufReader::with_capacity(FRAME_BYTES, from),
+        &STATE_TABLES,
+        |_, _, _| {},
+    )
 }
 
 /// Checks the whole file and returns the batch that replaces the state by it. Blocks.
@@ -296,8 +320,13 @@ pub(super) fn load(path: &Path) -> io::Result<(SnapshotMetaOf, Batch)> {
         batch.clear(table);
     }
     let mut from = BufReader::with_capacity(FRAME_BYTES, File::open(path)?);
-    let meta = read_from(&mut from, &STATE_TABLES, |table, key, value| batch.put(table, key, value))?;
-    let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone() };
+    let meta = read_from(&mut from, &STATE_TABLES, |table, key, value| {
+        batch.put(table, key, value)
+    })?;
+    let applied = Applied {
+        last: meta.last_log_id,
+        membership: meta.last_membership.clone(),
+    };
     batch.put(RAFT_TABLE, APPLIED, cbor::to_vec(&applied));
     Ok((meta, batch))
 }
@@ -309,8 +338,10 @@ pub(super) fn read_from(
     mut each: impl FnMut(&'static str, &[u8], &[u8]),
 ) -> io::Result<SnapshotMetaOf> {
     let (meta, tables) = open_frames(from)?;
-    let known: Vec<Option<&'static str>> =
-        tables.iter().map(|table| live.iter().copied().find(|name| name == table)).collect();
+    let known: Vec<Option<&'static str>> = tables
+        .iter()
+        .map(|table| live.iter().copied().find(|name| name == table))
+        .collect();
     let mut hash = StateHash::new(&tables);
     loop {
         let (kind, body) = read_frame(from)?;
@@ -318,10 +349,16 @@ pub(super) fn read_from(
             ROWS => {
                 let mut rest = &body[..];
                 while !rest.is_empty() {
-                    let (name, key, value) = take_row(&mut rest).ok_or_else(|| bad("a row is cut"))?;
-                    let at = hash.row(name, key, value).ok_or_else(|| bad("a row of a table it does not name"))?;
+                    let (name, key, value) =
+                        take_row(&mut rest).ok_or_else(|| bad("a row is cut"))?;
+                    let at = hash
+                        .row(name, key, value)
+                        .ok_or_else(|| bad("a row of a table it does not name"))?;
                     let Some(table) = known[at] else {
-                        let text = format!("the snapshot has a table {:?}; use a newer ipfs-kit", tables[at]);
+                        let text = format!(
+                            "the snapshot has a table {:?}; use a newer ipfs-kit",
+                            tables[at]
+                        );
                         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                     };
                     each(table, key, value);

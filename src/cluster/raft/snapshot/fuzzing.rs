@@ -2,7 +2,9 @@
 
 use std::io;
 
-use super::format::{END, Head, MAGIC_1, MAGIC_2, META, ROWS, StateHash, TABLES_1, read_from, write_frame, write_row};
+use super::format::{
+    END, Head, MAGIC_1, MAGIC_2, META, ROWS, StateHash, TABLES_1, read_from, write_frame, write_row,
+};
 use crate::{
     base::{cbor, fuzz::Input},
     cluster::{
@@ -35,7 +37,11 @@ pub(crate) fn fuzz(data: &[u8]) {
             (MAGIC_1, meta, whole)
         }
         2 => (MAGIC_2, input.counted().to_vec(), false),
-        3 => (MAGIC_2, cbor::to_vec(&Head::new(&SnapshotMetaOf::default(), &TABLES_1)), true),
+        3 => (
+            MAGIC_2,
+            cbor::to_vec(&Head::new(&SnapshotMetaOf::default(), &TABLES_1)),
+            true,
+        ),
         _ => (MAGIC_1, stored::encode(&SnapshotMetaOf::default()), true),
     };
     let start = [&magic[..], &frame(META, &meta)].concat();
@@ -48,17 +54,21 @@ pub(crate) fn fuzz(data: &[u8]) {
     }
     let _ = read(&any, |_, _, _| {});
     // Rows.
-    let (mut rows, mut expected, mut hash, mut at) = (Vec::new(), Vec::new(), StateHash::new(&TABLES_1), 0);
+    let (mut rows, mut expected, mut hash, mut at) =
+        (Vec::new(), Vec::new(), StateHash::new(&TABLES_1), 0);
     while !input.is_empty() {
         at = (at + usize::from(input.byte() % 3)).min(TABLES_1.len() - 1);
         let (name, key, value) = (TABLES_1[at], input.counted(), input.counted());
-        hash.row(name.as_bytes(), key, value).expect("tables in their order");
+        hash.row(name.as_bytes(), key, value)
+            .expect("tables in their order");
         write_row(&mut rows, name, key, value);
         expected.push((name, key.to_vec(), value.to_vec()));
     }
     let file = [start, frame(ROWS, &rows), frame(END, &hash.finish())].concat();
     let mut found = Vec::new();
-    let outcome = read(&file, |table, key, value| found.push((table, key.to_vec(), value.to_vec())));
+    let outcome = read(&file, |table, key, value| {
+        found.push((table, key.to_vec(), value.to_vec()))
+    });
     if whole {
         outcome.expect("a whole file is read");
         assert_eq!(found, expected);

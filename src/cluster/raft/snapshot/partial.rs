@@ -29,7 +29,11 @@ pub(crate) struct PartialSnapshots {
 
 impl PartialSnapshots {
     pub(super) fn new(folder: &Path) -> Self {
-        PartialSnapshots { folder: folder.into(), receiving: Mutex::default(), newest: watch::Sender::new(0) }
+        PartialSnapshots {
+            folder: folder.into(),
+            receiving: Mutex::default(),
+            newest: watch::Sender::new(0),
+        }
     }
 
     /// Acquires the right to receive a snapshot. The newest stream gets it, because an older one may be broken without
@@ -41,8 +45,14 @@ impl PartialSnapshots {
             number = *newest;
         });
         let newest = self.newest.subscribe();
-        let held = tokio::time::timeout(response_limit, self.receiving.lock()).await.ok()?;
-        Some(ReceivePermit { number, newest, _held: held })
+        let held = tokio::time::timeout(response_limit, self.receiving.lock())
+            .await
+            .ok()?;
+        Some(ReceivePermit {
+            number,
+            newest,
+            _held: held,
+        })
     }
 
     /// Opens the partial file of the snapshot `name` for appending and returns its length. Removes other partial files
@@ -64,14 +74,21 @@ impl PartialSnapshots {
 
     /// Removes the partial files that are too old, unless a snapshot is being received. Blocks.
     pub fn expire(&self) -> io::Result<()> {
-        let Ok(_held) = self.receiving.try_lock() else { return Ok(()) };
-        let mut old = self.list()?.into_iter().filter(|(modified, _)| is_expired(*modified));
+        let Ok(_held) = self.receiving.try_lock() else {
+            return Ok(());
+        };
+        let mut old = self
+            .list()?
+            .into_iter()
+            .filter(|(modified, _)| is_expired(*modified));
         old.try_for_each(|(_, path)| fs::remove_file(path))
     }
 
     /// Removes all partial files. Blocks.
     pub fn clear(&self) -> io::Result<()> {
-        self.list()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))
+        self.list()?
+            .into_iter()
+            .try_for_each(|(_, path)| fs::remove_file(path))
     }
 
     /// The partial files with the time of their last change, the oldest first.
@@ -89,7 +106,9 @@ impl PartialSnapshots {
 }
 
 fn is_expired(modified: SystemTime) -> bool {
-    let modified = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let modified = modified
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     modified + PART_AGE < Duration::from_millis(time::unix_ms())
 }
 

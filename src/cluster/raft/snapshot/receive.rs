@@ -18,7 +18,8 @@ use crate::{
         link::BoxDuplex,
         server::{READ_LIMIT, RaftServer, read_message, text},
         snapshot_messages::{
-            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer, SnapshotReply,
+            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
+            SnapshotReply,
         },
         types::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf},
         wire::MAX_FRAME_BYTES,
@@ -50,14 +51,26 @@ type Writer = WriteHalf<BoxDuplex>;
 
 impl RaftServer {
     /// Protocol version 1.0: receives a whole snapshot.
-    pub(in crate::cluster::raft) async fn receive_snapshot(&self, reader: &mut Reader) -> Result<VoteOf, String> {
+    pub(in crate::cluster::raft) async fn receive_snapshot(
+        &self,
+        reader: &mut Reader,
+    ) -> Result<VoteOf, String> {
         let head: SnapshotHead = read_message(reader, MAX_FRAME_BYTES).await?;
         let name = format!("whole-{:016x}", random::u64());
-        let offered = Offered { vote: head.vote, last: head.meta.last_log_id, bytes: head.bytes, name };
+        let offered = Offered {
+            vote: head.vote,
+            last: head.meta.last_log_id,
+            bytes: head.bytes,
+            name,
+        };
         // This version has no response before the last chunk, not even for a newer leader.
         self.validate(&offered)?;
         let snapshots = self.machine.snapshots();
-        let mut permit = snapshots.partial.receiving(PERMIT_LIMIT).await.ok_or("another snapshot is being received")?;
+        let mut permit = snapshots
+            .partial
+            .receiving(PERMIT_LIMIT)
+            .await
+            .ok_or("another snapshot is being received")?;
         let (path, meta, batch) = self.receive(&offered, &mut permit, reader, None).await?;
         self.install(offered.vote, path, meta, batch).await
     }
@@ -74,35 +87,56 @@ impl RaftServer {
         };
         send_reply(writer, &reply).await?;
         // Read the data in transit, because a reset could lose the reply.
-        let rest = async { while let Ok(Some(_)) = frame::read_bytes(reader, MAX_FRAME_BYTES).await {} };
+        let rest =
+            async { while let Ok(Some(_)) = frame::read_bytes(reader, MAX_FRAME_BYTES).await {} };
         let _ = timeout(READ_LIMIT, rest).await;
         Ok(())
     }
 
     async fn resume(&self, reader: &mut Reader, writer: &mut Writer) -> Result<VoteOf, String> {
         let offer: SnapshotOffer = read_message(reader, MAX_MESSAGE_BYTES).await?;
-        let offered = Offered { vote: offer.vote, last: offer.last, bytes: offer.bytes, name: offer.name() };
+        let offered = Offered {
+            vote: offer.vote,
+            last: offer.last,
+            bytes: offer.bytes,
+            name: offer.name(),
+        };
         if let Some(vote) = self.validate(&offered)? {
             return Ok(vote);
         }
         if offered.last <= self.machine.applied() {
             // openraft then only records the leader and changes no data.
-            let meta = SnapshotMetaOf { last_log_id: offered.last, last_membership: StoredMembershipOf::default() };
+            let meta = SnapshotMetaOf {
+                last_log_id: offered.last,
+                last_membership: StoredMembershipOf::default(),
+            };
             return self.offer(offered.vote, meta, None).await;
         }
         let snapshots = self.machine.snapshots();
-        let mut permit = snapshots.partial.receiving(PERMIT_LIMIT).await.ok_or("another snapshot is being received")?;
-        let (path, meta, batch) = self.receive(&offered, &mut permit, reader, Some(&mut *writer)).await?;
+        let mut permit = snapshots
+            .partial
+            .receiving(PERMIT_LIMIT)
+            .await
+            .ok_or("another snapshot is being received")?;
+        let (path, meta, batch) = self
+            .receive(&offered, &mut permit, reader, Some(&mut *writer))
+            .await?;
         with_progress(writer, self.install(offered.vote, path, meta, batch)).await?
     }
 
     /// Validates the offer. Returns this node's vote if it is newer than the sender's, so that nothing is transferred.
     fn validate(&self, offered: &Offered) -> Result<Option<VoteOf>, String> {
         if offered.bytes > MAX_SNAPSHOT_BYTES {
-            return Err(format!("a snapshot of {} bytes is over the limit", offered.bytes));
+            return Err(format!(
+                "a snapshot of {} bytes is over the limit",
+                offered.bytes
+            ));
         }
         // openraft panics if the snapshot is newer than the vote.
-        if offered.last.is_some_and(|id| id.leader_id > offered.vote.leader_id) {
+        if offered
+            .last
+            .is_some_and(|id| id.leader_id > offered.vote.leader_id)
+        {
             return Err("the snapshot is newer than its sender's vote".into());
         }
         let vote = self.raft.metrics().borrow_watched().vote;
@@ -126,7 +160,11 @@ impl RaftServer {
         reader: &mut Reader,
         mut writer: Option<&mut Writer>,
     ) -> Result<(PathBuf, SnapshotMetaOf, Batch), String> {
-        let (home, name, bytes) = (self.machine.snapshots().clone(), offered.name.clone(), offered.bytes);
+        let (home, name, bytes) = (
+            self.machine.snapshots().clone(),
+            offered.name.clone(),
+            offered.bytes,
+        );
         let opened = blocking(move || {
             let (path, file, have) = home.partial.open(&name)?;
             // The new state needs as much again, and until it has replaced the old one still more.
@@ -138,12 +176,18 @@ impl RaftServer {
             Ok((path, file, have))
         });
         let (path, mut file, mut have) = self.log_refusal(opened.await)?;
-        let mut part = PartialFile { path: path.clone(), keep: writer.is_some() };
+        let mut part = PartialFile {
+            path: path.clone(),
+            keep: writer.is_some(),
+        };
         if let Some(writer) = &mut writer {
             send_reply(writer, &SnapshotReply::From(have)).await?;
         }
         while have < bytes {
-            let read = timeout(CHUNK_LIMIT, frame::read::<_, SnapshotChunk>(reader, CHUNK_BYTES + 1024));
+            let read = timeout(
+                CHUNK_LIMIT,
+                frame::read::<_, SnapshotChunk>(reader, CHUNK_BYTES + 1024),
+            );
             let chunk = tokio::select! {
                 chunk = read => chunk.map_err(text)?.map_err(text)?.ok_or("the stream ended early")?,
                 () = permit.newer() => return Err("a newer stream sends a snapshot".into()),
@@ -181,7 +225,13 @@ impl RaftServer {
         Ok((path, meta, batch))
     }
 
-    async fn install(&self, vote: VoteOf, path: PathBuf, meta: SnapshotMetaOf, batch: Batch) -> Result<VoteOf, String> {
+    async fn install(
+        &self,
+        vote: VoteOf,
+        path: PathBuf,
+        meta: SnapshotMetaOf,
+        batch: Batch,
+    ) -> Result<VoteOf, String> {
         let vote = self.offer(vote, meta, Some((path, batch))).await;
         // The file still has this name only if openraft did not need it. Other transfers will not be resumed.
         if let Err(error) = self.machine.snapshots().partial.clear() {
@@ -197,8 +247,20 @@ impl RaftServer {
         received: Option<(PathBuf, Batch)>,
     ) -> Result<VoteOf, String> {
         let home = self.machine.snapshots().clone();
-        let snapshot = Snapshot { meta, snapshot: SnapshotFile { home, content: None, received } };
-        Ok(self.raft.install_full_snapshot(vote, snapshot).await.map_err(text)?.vote)
+        let snapshot = Snapshot {
+            meta,
+            snapshot: SnapshotFile {
+                home,
+                content: None,
+                received,
+            },
+        };
+        Ok(self
+            .raft
+            .install_full_snapshot(vote, snapshot)
+            .await
+            .map_err(text)?
+            .vote)
     }
 }
 
@@ -231,6 +293,11 @@ async fn with_progress<T>(writer: &mut Writer, work: impl Future<Output = T>) ->
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
-    crate::base::spawn_blocking(work).await.map_err(text)?.map_err(text)
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, String> {
+    crate::base::spawn_blocking(work)
+        .await
+        .map_err(text)?
+        .map_err(text)
 }

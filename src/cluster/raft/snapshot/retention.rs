@@ -64,7 +64,9 @@ impl LogSizes {
         if self.total - self.marks.front().map_or(0, |(_, upto)| *upto) <= bytes {
             return 0;
         }
-        let at = self.marks.partition_point(|(_, upto)| self.total - upto > bytes);
+        let at = self
+            .marks
+            .partition_point(|(_, upto)| self.total - upto > bytes);
         self.marks.get(at).map_or(0, |(index, _)| *index)
     }
 
@@ -95,8 +97,11 @@ fn purge_upto(sizes: &LogSizes, log: RetentionState) -> u64 {
     if log.disk_full {
         return log.snapshot.saturating_sub(log.keep.min(DISK_FULL_ENTRIES));
     }
-    let behind =
-        |entries: u64, bytes: u64| log.snapshot.saturating_sub(entries).max(sizes.cut(bytes).min(log.snapshot));
+    let behind = |entries: u64, bytes: u64| {
+        log.snapshot
+            .saturating_sub(entries)
+            .max(sizes.cut(bytes).min(log.snapshot))
+    };
     let upto = behind(log.keep, KEPT_BYTES);
     match log.lagging {
         Some(lagging) if lagging < upto => lagging.max(behind(LAGGING_ENTRIES, LAGGING_BYTES)),
@@ -120,18 +125,37 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
         let (log, purged, applied) = {
             let seen = metrics.borrow_watched();
             let purged = seen.purged.map_or(0, |id| id.index);
-            let covered = snapshots.covered().min(seen.snapshot).map_or(0, |id| id.index);
-            let matched = seen.replication.iter().flatten().filter_map(|(_, matched)| matched.map(|id| id.index));
-            let lagging = matched.filter(|matched| *matched >= purged).chain(snapshots.oldest_needed()).min();
+            let covered = snapshots
+                .covered()
+                .min(seen.snapshot)
+                .map_or(0, |id| id.index);
+            let matched = seen
+                .replication
+                .iter()
+                .flatten()
+                .filter_map(|(_, matched)| matched.map(|id| id.index));
+            let lagging = matched
+                .filter(|matched| *matched >= purged)
+                .chain(snapshots.oldest_needed())
+                .min();
             let disk_full = snapshots.postponed().is_some();
-            let log = RetentionState { snapshot: covered, keep: policy.keep, lagging, disk_full };
+            let log = RetentionState {
+                snapshot: covered,
+                keep: policy.keep,
+                lagging,
+                disk_full,
+            };
             (log, purged, seen.last_applied.map_or(0, |id| id.index))
         };
         synced = log.snapshot.max(synced);
         let (upto, unsaved, unsynced) = {
             let mut sizes = machine.sizes();
             sizes.purged(purged);
-            (purge_upto(&sizes, log), sizes.after(log.snapshot), sizes.after(synced))
+            (
+                purge_upto(&sizes, log),
+                sizes.after(log.snapshot),
+                sizes.after(synced),
+            )
         };
         let mut running = true;
         if upto >= purged.max(asked_upto) + PURGE_ENTRIES.min(policy.every) {
@@ -140,7 +164,10 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             running &= raft.trigger().purge_log(upto).await.is_ok();
         }
         let intervals = |since: u64| applied.saturating_sub(since) / policy.every.max(1);
-        let (retry, mut interval_ended) = (snapshots.is_due(), intervals(synced) > 0 || unsynced >= INTERVAL_BYTES);
+        let (retry, mut interval_ended) = (
+            snapshots.is_due(),
+            intervals(synced) > 0 || unsynced >= INTERVAL_BYTES,
+        );
         // The snapshot waits for its retry, which reports a failing disk; the sync does not wait.
         if log.disk_full && std::mem::take(&mut interval_ended) {
             if let Err(error) = machine.sync().await {
@@ -148,7 +175,8 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             }
             synced = applied;
         }
-        let just_asked = asked_at.is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
+        let just_asked = asked_at
+            .is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
         if (retry || interval_ended) && applied > 0 && !just_asked {
             // A sync limits the entries to apply after a crash. If it fails, the snapshot reports the error.
             if retry
@@ -191,23 +219,80 @@ mod tests {
         sizes
     }
 
-    const LOG: RetentionState = RetentionState { snapshot: 2_000, keep: 1_000_000, lagging: None, disk_full: false };
+    const LOG: RetentionState = RetentionState {
+        snapshot: 2_000,
+        keep: 1_000_000,
+        lagging: None,
+        disk_full: false,
+    };
 
     #[test]
     fn the_log_is_purged_within_its_limits() {
         // Limits by entries and by bytes, also when few sizes are known.
-        assert_eq!(purge_upto(&sizes(0), RetentionState { keep: 100, ..LOG }), 1_900);
+        assert_eq!(
+            purge_upto(&sizes(0), RetentionState { keep: 100, ..LOG }),
+            1_900
+        );
         assert_eq!(purge_upto(&sizes(2_000), LOG), 2_000 - 128);
-        assert_eq!(purge_upto(&sizes(2_000), RetentionState { keep: 100, ..LOG }), 1_900);
-        assert_eq!(purge_upto(&sizes(100), RetentionState { snapshot: 100, ..LOG }), 0);
+        assert_eq!(
+            purge_upto(&sizes(2_000), RetentionState { keep: 100, ..LOG }),
+            1_900
+        );
+        assert_eq!(
+            purge_upto(
+                &sizes(100),
+                RetentionState {
+                    snapshot: 100,
+                    ..LOG
+                }
+            ),
+            0
+        );
         // Never beyond the snapshot.
         assert_eq!(purge_upto(&sizes(9_000), LOG), 2_000);
         // More for a lagging follower, up to a limit.
-        assert_eq!(purge_upto(&sizes(2_000), RetentionState { lagging: Some(1_700), ..LOG }), 1_700);
-        assert_eq!(purge_upto(&sizes(2_000), RetentionState { lagging: Some(1_990), ..LOG }), 2_000 - 128);
-        assert_eq!(purge_upto(&sizes(2_000), RetentionState { lagging: Some(5), ..LOG }), 2_000 - 512);
+        assert_eq!(
+            purge_upto(
+                &sizes(2_000),
+                RetentionState {
+                    lagging: Some(1_700),
+                    ..LOG
+                }
+            ),
+            1_700
+        );
+        assert_eq!(
+            purge_upto(
+                &sizes(2_000),
+                RetentionState {
+                    lagging: Some(1_990),
+                    ..LOG
+                }
+            ),
+            2_000 - 128
+        );
+        assert_eq!(
+            purge_upto(
+                &sizes(2_000),
+                RetentionState {
+                    lagging: Some(5),
+                    ..LOG
+                }
+            ),
+            2_000 - 512
+        );
         // Less when the disk is full.
-        assert_eq!(purge_upto(&sizes(2_000), RetentionState { lagging: Some(5), disk_full: true, ..LOG }), 1_000);
+        assert_eq!(
+            purge_upto(
+                &sizes(2_000),
+                RetentionState {
+                    lagging: Some(5),
+                    disk_full: true,
+                    ..LOG
+                }
+            ),
+            1_000
+        );
     }
 
     #[test]
@@ -217,11 +302,16 @@ mod tests {
         assert!(sizes.marks.len() < 200, "{}", sizes.marks.len());
         for index in [0, 1, 500, 70_000, 99_999, 100_000] {
             let (after, exact) = (sizes.after(index), (100_000 - index) * 100);
-            assert!(after <= exact && after + 2 * MARK_BYTES >= exact, "{index}: {after}");
+            assert!(
+                after <= exact && after + 2 * MARK_BYTES >= exact,
+                "{index}: {after}"
+            );
         }
         sizes.purged(70_000);
         assert!(sizes.marks.len() < 60);
-        assert!(sizes.after(80_000) <= 2_000_000 && sizes.after(80_000) + 2 * MARK_BYTES >= 2_000_000);
+        assert!(
+            sizes.after(80_000) <= 2_000_000 && sizes.after(80_000) + 2 * MARK_BYTES >= 2_000_000
+        );
         assert_eq!(sizes.cut(u64::MAX), 0);
     }
 }

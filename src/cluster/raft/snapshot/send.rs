@@ -12,7 +12,8 @@ use crate::{
         link::BoxDuplex,
         network::{NetworkClient, Rpc, broken, read_answer, unreachable},
         snapshot_messages::{
-            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer, SnapshotReply,
+            CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
+            SnapshotReply,
         },
         state_machine::SnapshotOf,
         types::{SnapshotMetaOf, TypeConfig, VoteOf},
@@ -32,12 +33,23 @@ const REASON_LIMIT: Duration = Duration::from_secs(1);
 impl NetworkClient {
     /// Sends a snapshot and returns the receiver's vote. The transfer has no total time limit, whatever openraft's is:
     /// it continues while it makes progress.
-    pub(in crate::cluster::raft) async fn send_snapshot(&self, vote: VoteOf, snapshot: SnapshotOf) -> Rpc<VoteOf> {
-        let SnapshotOf { meta, snapshot: file } = snapshot;
+    pub(in crate::cluster::raft) async fn send_snapshot(
+        &self,
+        vote: VoteOf,
+        snapshot: SnapshotOf,
+    ) -> Rpc<VoteOf> {
+        let SnapshotOf {
+            meta,
+            snapshot: file,
+        } = snapshot;
         let home = file.home;
         let Some(content) = file.content else {
             // openraft's next attempt gets the new snapshot from the state machine.
-            return Err(unreachable(spawn_blocking(move || home.repair()).await.map_err(broken)?));
+            return Err(unreachable(
+                spawn_blocking(move || home.repair())
+                    .await
+                    .map_err(broken)?,
+            ));
         };
         let (reader, mut writer, resumable) = self.dial_snapshot().await?;
         let mut replies = pin!(replies(reader, resumable));
@@ -45,12 +57,19 @@ impl NetworkClient {
         let mut from = 0;
         if resumable {
             let offered = content.clone();
-            let hash = spawn_blocking(move || format::hash(&offered.file, offered.bytes)).await.map_err(broken)?;
+            let hash = spawn_blocking(move || format::hash(&offered.file, offered.bytes))
+                .await
+                .map_err(broken)?;
             let hash = match hash {
                 Ok(hash) => hash,
                 Err(error) => return Err(repair(home, &meta, &error).await?),
             };
-            let offer = SnapshotOffer { vote, last: meta.last_log_id, bytes: content.bytes, hash };
+            let offer = SnapshotOffer {
+                vote,
+                last: meta.last_log_id,
+                bytes: content.bytes,
+                hash,
+            };
             frame::write(&mut writer, &offer).await.map_err(broken)?;
             from = match next(&mut replies, STEP_LIMIT).await? {
                 SnapshotReply::From(from) if from <= content.bytes => from,
@@ -61,7 +80,11 @@ impl NetworkClient {
                 _ => return Err(broken("the response does not match the request")),
             };
         } else {
-            let head = SnapshotHead { vote, meta: meta.clone(), bytes: content.bytes };
+            let head = SnapshotHead {
+                vote,
+                meta: meta.clone(),
+                bytes: content.bytes,
+            };
             frame::write(&mut writer, &head).await.map_err(broken)?;
         }
         let (to, mut chunks) = mpsc::channel(2);
@@ -101,9 +124,17 @@ impl NetworkClient {
 }
 
 /// Replaces a damaged snapshot; returns the error that ends this attempt.
-async fn repair(home: Arc<SnapshotStore>, meta: &SnapshotMetaOf, error: &io::Error) -> Rpc<RPCError<TypeConfig>> {
+async fn repair(
+    home: Arc<SnapshotStore>,
+    meta: &SnapshotMetaOf,
+    error: &io::Error,
+) -> Rpc<RPCError<TypeConfig>> {
     home.mark_damaged(meta, error);
-    Ok(unreachable(spawn_blocking(move || home.repair()).await.map_err(broken)?))
+    Ok(unreachable(
+        spawn_blocking(move || home.repair())
+            .await
+            .map_err(broken)?,
+    ))
 }
 
 /// The next reply; a refusal is an error.
@@ -143,12 +174,25 @@ fn replies(reader: ReadHalf<BoxDuplex>, resumable: bool) -> impl Stream<Item = R
 /// Reads the file from byte `from` on into `to`. A transfer from the start checks the file, and holds back the last
 /// chunk until all of it is valid, because a damaged snapshot stops receivers of version 1.0. A receiver that resumes
 /// checks the file itself. Errors are about the file. Blocks.
-fn read(content: &SnapshotContent, meta: &SnapshotMetaOf, from: u64, to: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
-    let mut chunks = ChunkReader { content, at: from, last: Vec::new(), to, gone: false };
+fn read(
+    content: &SnapshotContent,
+    meta: &SnapshotMetaOf,
+    from: u64,
+    to: mpsc::Sender<Vec<u8>>,
+) -> io::Result<()> {
+    let mut chunks = ChunkReader {
+        content,
+        at: from,
+        last: Vec::new(),
+        to,
+        gone: false,
+    };
     let read = if from == 0 {
-        format::check_from(&mut chunks).and_then(|found| match found == *meta && chunks.at == content.bytes {
-            true => Ok(()),
-            false => Err(format::bad("it is not the snapshot that was offered")),
+        format::check_from(&mut chunks).and_then(|found| {
+            match found == *meta && chunks.at == content.bytes {
+                true => Ok(()),
+                false => Err(format::bad("it is not the snapshot that was offered")),
+            }
         })
     } else {
         io::copy(&mut chunks, &mut io::sink()).map(drop)
@@ -180,7 +224,10 @@ impl ChunkReader<'_> {
 
 impl io::Read for ChunkReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let len = into.len().min(CHUNK_BYTES).min((self.content.bytes - self.at) as usize);
+        let len = into
+            .len()
+            .min(CHUNK_BYTES)
+            .min((self.content.bytes - self.at) as usize);
         self.content.file.read_exact_at(&mut into[..len], self.at)?;
         if self.last.len() + len > CHUNK_BYTES {
             self.send_last();

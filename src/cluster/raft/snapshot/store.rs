@@ -34,7 +34,10 @@ const LOG_GRACE: Duration = Duration::from_secs(2);
 /// Free disk space that snapshots leave to the log: its next two segments.
 const LOG_BYTES: u64 = 32 << 20;
 /// Between attempts to build a snapshot.
-const BUILD_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+const BUILD_RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(60),
+};
 /// Of so many attempts one begins although a file of the last one's size would not fit: the state may have shrunk.
 const PROBE_EVERY: u32 = 8;
 
@@ -56,7 +59,9 @@ pub(crate) struct SnapshotFile {
 
 impl fmt::Debug for SnapshotFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SnapshotFile").field("content", &self.content).finish_non_exhaustive()
+        f.debug_struct("SnapshotFile")
+            .field("content", &self.content)
+            .finish_non_exhaustive()
     }
 }
 
@@ -94,7 +99,8 @@ struct Status {
 impl Status {
     /// The snapshot in transfer; one that was abandoned, as by a change of the leader, is dropped.
     fn outgoing(&mut self) -> Option<&Outgoing> {
-        self.outgoing.take_if(|outgoing| outgoing.moved + PART_AGE <= time::now());
+        self.outgoing
+            .take_if(|outgoing| outgoing.moved + PART_AGE <= time::now());
         self.outgoing.as_ref()
     }
 }
@@ -144,13 +150,16 @@ impl SnapshotStore {
         let path = folder.join(CURRENT);
         let mut status = Status::default();
         let found = match format::meta(&path) {
-            Ok(meta) if meta.last_log_id > applied => format::load(&path).map(|(meta, batch)| (meta, Some(batch))),
+            Ok(meta) if meta.last_log_id > applied => {
+                format::load(&path).map(|(meta, batch)| (meta, Some(batch)))
+            }
             found => found.map(|meta| (meta, None)),
         };
         match found {
             Ok((meta, batch)) => {
                 if let Some(batch) = batch {
-                    kv.commit(batch, crate::store::Durability::Immediate).map_err(io::Error::other)?;
+                    kv.commit(batch, crate::store::Durability::Immediate)
+                        .map_err(io::Error::other)?;
                 }
                 status.current = Some(meta);
             }
@@ -193,7 +202,10 @@ impl SnapshotStore {
             }
             tracing::warn!(damage, file = %file.display(), "the snapshot is not needed to start; another is made in its place");
         }
-        let outdated = status.current.as_ref().is_some_and(|meta| meta.last_log_id < purged);
+        let outdated = status
+            .current
+            .as_ref()
+            .is_some_and(|meta| meta.last_log_id < purged);
         drop(status);
         if outdated {
             self.mark_outdated();
@@ -215,7 +227,10 @@ impl SnapshotStore {
 
     /// The last entry in the current snapshot.
     pub fn covered(&self) -> Option<LogIdOf> {
-        self.status().current.as_ref().and_then(|meta| meta.last_log_id)
+        self.status()
+            .current
+            .as_ref()
+            .and_then(|meta| meta.last_log_id)
     }
 
     /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full disk, the current
@@ -233,8 +248,15 @@ impl SnapshotStore {
             }
             Err(error) => {
                 let _ = fs::remove_file(&path);
-                let (reason, failures) = (error.to_string(), status.postponed.as_ref().map_or(1, |p| p.failures + 1));
-                if status.postponed.as_ref().is_none_or(|before| before.reason != reason) {
+                let (reason, failures) = (
+                    error.to_string(),
+                    status.postponed.as_ref().map_or(1, |p| p.failures + 1),
+                );
+                if status
+                    .postponed
+                    .as_ref()
+                    .is_none_or(|before| before.reason != reason)
+                {
                     tracing::warn!(
                         %error,
                         folder = %self.folder.display(),
@@ -242,8 +264,11 @@ impl SnapshotStore {
                          space on its disk, or check it. The master continues and tries again by itself"
                     );
                 }
-                status.postponed =
-                    Some(FailedBuild { reason, failures, again: time::now() + BUILD_RETRY.wait(failures, 0.0) });
+                status.postponed = Some(FailedBuild {
+                    reason,
+                    failures,
+                    again: time::now() + BUILD_RETRY.wait(failures, 0.0),
+                });
             }
         }
         built
@@ -251,13 +276,19 @@ impl SnapshotStore {
 
     fn build_at(&self, path: &Path) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
         self.partial.expire()?;
-        let failures = self.status().postponed.as_ref().map_or(0, |postponed| postponed.failures);
+        let failures = self
+            .status()
+            .postponed
+            .as_ref()
+            .map_or(0, |postponed| postponed.failures);
         let is_probe = (failures + 1).is_multiple_of(PROBE_EVERY);
         self.check_free_space(if is_probe { 0 } else { self.current_bytes() })?;
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
         tracing::debug!(snapshot_step = "the state is synced");
-        let level = StateReader::new(KvTables(self.kv.clone())).level().map_err(io::Error::other)?;
+        let level = StateReader::new(KvTables(self.kv.clone()))
+            .level()
+            .map_err(io::Error::other)?;
         let meta = format::write(&*self.kv, level, path, &|| self.check_free_space(0))?;
         let content = open(path)?;
         self.replace_current(path, &meta)?;
@@ -273,7 +304,10 @@ impl SnapshotStore {
     /// this master, a snapshot can wait.
     pub fn check_free_space(&self, more: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.folder)?;
-        let (total, free) = (disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize));
+        let (total, free) = (
+            disk.f_blocks.saturating_mul(disk.f_frsize),
+            disk.f_bavail.saturating_mul(disk.f_frsize),
+        );
         let kept = LOG_BYTES.min(total / 32);
         // Some file systems do not report their size.
         if total == 0 || free >= more.saturating_add(kept) {
@@ -292,7 +326,12 @@ impl SnapshotStore {
     pub fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
         tracing::debug!(snapshot_step = "the file is complete");
         let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.status().current.as_ref().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
+        if self
+            .status()
+            .current
+            .as_ref()
+            .is_some_and(|current| current.last_log_id >= meta.last_log_id)
+        {
             return fs::remove_file(from);
         }
         fs::rename(from, self.folder.join(CURRENT))?;
@@ -355,7 +394,11 @@ impl SnapshotStore {
             if status.current.is_some() {
                 return "there is a new snapshot".into();
             }
-            if let Some(postponed) = status.postponed.as_ref().filter(|postponed| postponed.again > time::now()) {
+            if let Some(postponed) = status
+                .postponed
+                .as_ref()
+                .filter(|postponed| postponed.again > time::now())
+            {
                 return format!("there is no snapshot to send: {}", postponed.reason);
             }
         }
@@ -378,7 +421,11 @@ impl SnapshotStore {
     pub fn postponed(&self) -> Option<String> {
         let status = self.status();
         let postponed = status.postponed.as_ref()?;
-        Some(format!("no snapshot can be written in {}: {}", self.folder.display(), postponed.reason))
+        Some(format!(
+            "no snapshot can be written in {}: {}",
+            self.folder.display(),
+            postponed.reason
+        ))
     }
 
     /// Records the start of a transfer to a master.
@@ -418,7 +465,10 @@ impl SnapshotStore {
     pub fn oldest_needed(&self) -> Option<u64> {
         let mut status = self.status();
         let outgoing = status.outgoing().map(|outgoing| index(&outgoing.meta));
-        let arrived = status.arrived.filter(|(_, until)| *until > time::now()).map(|(index, _)| index);
+        let arrived = status
+            .arrived
+            .filter(|(_, until)| *until > time::now())
+            .map(|(index, _)| index);
         outgoing.into_iter().chain(arrived).min()
     }
 
@@ -426,7 +476,10 @@ impl SnapshotStore {
     pub fn log_purged(&self, upto: u64) {
         self.purging.store(upto, Ordering::Relaxed);
         let mut status = self.status();
-        status.outgoing = status.outgoing.take().filter(|outgoing| index(&outgoing.meta) >= upto);
+        status.outgoing = status
+            .outgoing
+            .take()
+            .filter(|outgoing| index(&outgoing.meta) >= upto);
     }
 
     /// Logs why a snapshot of another master is refused, once for each reason; `None` after one was accepted.
@@ -448,7 +501,10 @@ impl SnapshotStore {
 fn open(path: &Path) -> io::Result<SnapshotContent> {
     let file = File::open(path)?;
     let bytes = file.metadata()?.len();
-    Ok(SnapshotContent { file: Arc::new(file), bytes })
+    Ok(SnapshotContent {
+        file: Arc::new(file),
+        bytes,
+    })
 }
 
 #[cfg(test)]
@@ -459,30 +515,47 @@ mod tests {
     #[test]
     fn an_abandoned_transfer_needs_no_log_in_the_end() {
         let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
-        let content = SnapshotContent { file: Arc::new(tempfile::tempfile().unwrap()), bytes: 0 };
+        let store =
+            SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let content = SnapshotContent {
+            file: Arc::new(tempfile::tempfile().unwrap()),
+            bytes: 0,
+        };
         store.sending(2, &SnapshotMetaOf::default(), &content);
         assert_eq!(store.oldest_needed(), Some(0));
         store.status().outgoing.as_mut().unwrap().moved -= PART_AGE;
-        assert_eq!((store.oldest_needed(), Arc::strong_count(&content.file)), (None, 1));
+        assert_eq!(
+            (store.oldest_needed(), Arc::strong_count(&content.file)),
+            (None, 1)
+        );
     }
 
     #[test]
     fn the_size_of_an_old_snapshot_does_not_prevent_a_smaller_one_for_good() {
         let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let store =
+            SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
         let disk = rustix::fs::statvfs(folder.path()).unwrap();
-        File::create(folder.path().join(CURRENT)).unwrap().set_len(disk.f_blocks * disk.f_frsize).unwrap();
-        assert_eq!(store.build().unwrap_err().kind(), io::ErrorKind::StorageFull);
+        File::create(folder.path().join(CURRENT))
+            .unwrap()
+            .set_len(disk.f_blocks * disk.f_frsize)
+            .unwrap();
+        assert_eq!(
+            store.build().unwrap_err().kind(),
+            io::ErrorKind::StorageFull
+        );
         assert!((0..10).any(|_| store.build().is_ok()));
     }
 
     #[test]
     fn a_build_frees_the_space_of_abandoned_partial_files() {
         let folder = tempfile::tempdir().unwrap();
-        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
-        let [(old, file, _), (recent, ..)] = ["old", "recent"].map(|name| store.partial.open(name).unwrap());
-        file.set_modified(file.metadata().unwrap().modified().unwrap() - 2 * PART_AGE).unwrap();
+        let store =
+            SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let [(old, file, _), (recent, ..)] =
+            ["old", "recent"].map(|name| store.partial.open(name).unwrap());
+        file.set_modified(file.metadata().unwrap().modified().unwrap() - 2 * PART_AGE)
+            .unwrap();
         store.build().unwrap();
         assert_eq!((old.exists(), recent.exists()), (false, true));
     }

@@ -27,8 +27,14 @@ async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
         masters.write(&format!("a{i}"), "1").await;
     }
     let first = masters.leader(&[first]).await;
-    let refused = masters.raft(first % 3 + 1).propose(vec![Request::once(found())]).await;
-    assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
+    let refused = masters
+        .raft(first % 3 + 1)
+        .propose(vec![Request::once(found())])
+        .await;
+    assert!(
+        matches!(refused, Err(ProposeError::NotLeader { .. })),
+        "{refused:?}"
+    );
     masters.stop(first).await;
     let rest = masters.running();
     let second = masters.leader(&rest).await;
@@ -64,7 +70,10 @@ fn submit(n: u8) -> Command {
         not_after_ms: time::unix_ms() + 3_600_000,
         priority: 0,
     };
-    Command::Submit { task: spec.id(), spec }
+    Command::Submit {
+        task: spec.id(),
+        spec,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -76,7 +85,11 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
     let client = random::bytes();
     // Proposes to every master in turn, with the same sequence number, until one replies.
     let propose = async |sequence: u8, command: Command| {
-        let request = Request { client, sequence: u64::from(sequence), command };
+        let request = Request {
+            client,
+            sequence: u64::from(sequence),
+            command,
+        };
         loop {
             for raft in &rafts {
                 match raft.propose(vec![request.clone()]).await {
@@ -90,8 +103,9 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
         }
     };
     let commands: Vec<Command> = (0..COUNT).map(submit).collect();
-    let mut under_way: FuturesUnordered<_> =
-        (0..COUNT).map(async |n| (n, propose(n, commands[usize::from(n)].clone()).await)).collect();
+    let mut under_way: FuturesUnordered<_> = (0..COUNT)
+        .map(async |n| (n, propose(n, commands[usize::from(n)].clone()).await))
+        .collect();
     let leader = masters.leader(&[1, 2, 3]).await;
     let mut replies = BTreeMap::new();
     let mut dying = None;
@@ -111,7 +125,14 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
     let records = state.tasks(None, None, 1_000).unwrap();
     assert_eq!(records.len(), usize::from(COUNT));
     for (n, reply) in &replies {
-        let Reply::Task { id, index, duplicate: false } = reply else { panic!("{reply:?}") };
+        let Reply::Task {
+            id,
+            index,
+            duplicate: false,
+        } = reply
+        else {
+            panic!("{reply:?}")
+        };
         assert_eq!(state.task(id).unwrap().unwrap().accepted_index, *index);
         // A repeated request gets the same reply and changes nothing.
         assert_eq!(propose(*n, commands[usize::from(*n)].clone()).await, *reply);
@@ -127,14 +148,23 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_snapshot() {
-    let mut masters = Masters::new(1, SnapshotPolicy { every: 100, keep: 10 }).await;
+    let mut masters = Masters::new(
+        1,
+        SnapshotPolicy {
+            every: 100,
+            keep: 10,
+        },
+    )
+    .await;
     let mut under_way = Vec::new();
     for i in 0..250u64 {
         let raft = masters.raft(1).clone();
         let requests = (0..80).map(|j| Request {
             client: [5; 16],
             sequence: i * 80 + j,
-            command: Command::Noop { payload: vec![0; 64] },
+            command: Command::Noop {
+                payload: vec![0; 64],
+            },
         });
         let requests: Vec<Request> = requests.collect();
         // On a busy machine a proposal may time out; repeating it with the same sequence numbers is safe.
@@ -151,19 +181,36 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
         }
     }
     let admission = masters.raft(1).state().meta().unwrap().last_admission;
-    let raise = Command::RaiseLevel { level: 1, admission };
-    masters.raft(1).propose(vec![Request::once(raise)]).await.unwrap();
+    let raise = Command::RaiseLevel {
+        level: 1,
+        admission,
+    };
+    masters
+        .raft(1)
+        .propose(vec![Request::once(raise)])
+        .await
+        .unwrap();
     masters.raft(1).snapshot_now().await.unwrap();
     let status = masters.raft(1).status();
-    assert!(status.purged > 0 && status.snapshot > status.purged, "{status:?}");
+    assert!(
+        status.purged > 0 && status.snapshot > status.purged,
+        "{status:?}"
+    );
     assert_eq!(masters.raft(1).state().meta().unwrap().replies, 20_000);
     masters.add(2).await;
     let mut events = masters.raft(2).events();
     masters.raft(1).add_learner(node(2), info(2)).await.unwrap();
     masters.until(2, |s| s.applied > status.applied).await;
     assert!(masters.network.snapshots() > 0);
-    assert_eq!(masters.raft(2).state().level().unwrap(), 1, "the snapshot brings the feature level");
-    assert_eq!(events.recv().await.unwrap().1, crate::cluster::state::Event::Reloaded);
+    assert_eq!(
+        masters.raft(2).state().level().unwrap(),
+        1,
+        "the snapshot brings the feature level"
+    );
+    assert_eq!(
+        events.recv().await.unwrap().1,
+        crate::cluster::state::Event::Reloaded
+    );
     masters.raft(1).promote(vec![node(2)]).await.unwrap();
     masters.write("after", "1").await;
     masters.agree().await;
@@ -171,7 +218,16 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
     masters.stop(2).await;
     masters.start(2).await;
     masters.agree().await;
-    assert_eq!(masters.raft(2).state().setting("after").unwrap().unwrap().value, "1");
+    assert_eq!(
+        masters
+            .raft(2)
+            .state()
+            .setting("after")
+            .unwrap()
+            .unwrap()
+            .value,
+        "1"
+    );
     masters.end().await;
 }
 
@@ -181,7 +237,14 @@ async fn acknowledged_writes_survive_partitions() {
     let seed = random::u64();
     println!("seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let masters = Masters::new(3, SnapshotPolicy { every: 200, keep: 50 }).await;
+    let masters = Masters::new(
+        3,
+        SnapshotPolicy {
+            every: 200,
+            keep: 50,
+        },
+    )
+    .await;
     let masters = Arc::new(masters);
     let (stop, _) = tokio::sync::watch::channel(false);
     let (acked, mut acks) = mpsc::channel(1_000);
@@ -195,7 +258,11 @@ async fn acknowledged_writes_survive_partitions() {
                 for n in 1..=3 {
                     let key = format!("w{writer}-{}", i % 100);
                     let value = i.to_string();
-                    let done = timeout(Duration::from_millis(1_500), masters.write_at(n, &key, &value)).await;
+                    let done = timeout(
+                        Duration::from_millis(1_500),
+                        masters.write_at(n, &key, &value),
+                    )
+                    .await;
                     if let Ok(Ok(revision)) = done {
                         acked.send((key, value, revision)).await.unwrap();
                     }
@@ -211,9 +278,15 @@ async fn acknowledged_writes_survive_partitions() {
     for _ in 0..4 {
         // Partition one master, mostly the leader, until some writes are acknowledged.
         let leader = masters.leader(&[1, 2, 3]).await;
-        let lonely = if rng.random_bool(0.7) { leader } else { rng.random_range(1..=3) };
+        let lonely = if rng.random_bool(0.7) {
+            leader
+        } else {
+            rng.random_range(1..=3)
+        };
         let others: Vec<u8> = (1..=3).filter(|n| *n != lonely).collect();
-        masters.network.partition(&[peer(lonely)], &[peer(others[0]), peer(others[1])]);
+        masters
+            .network
+            .partition(&[peer(lonely)], &[peer(others[0]), peer(others[1])]);
         masters.leader(&others).await;
         for _ in 0..rng.random_range(10..60) {
             let (key, value, revision) = timeout(PATIENCE, acks.recv()).await.unwrap().unwrap();
@@ -232,31 +305,55 @@ async fn acknowledged_writes_survive_partitions() {
     let leader = masters.leader(&[1, 2, 3]).await;
     for (key, (revision, value)) in &known {
         // A later write of the key may have been committed without an acknowledgement.
-        let stored = masters.raft(leader).state().setting(key).unwrap().expect("an acknowledged write is there");
+        let stored = masters
+            .raft(leader)
+            .state()
+            .setting(key)
+            .unwrap()
+            .expect("an acknowledged write is there");
         assert!(stored.revision >= *revision, "seed {seed}: {key} went back");
-        assert!(stored.revision > *revision || stored.value == *value, "seed {seed}: {key} changed its value");
+        assert!(
+            stored.revision > *revision || stored.value == *value,
+            "seed {seed}: {key} changed its value"
+        );
     }
     assert!(total >= 40, "{total}");
-    Arc::into_inner(masters).expect("the writers have ended").end().await;
+    Arc::into_inner(masters)
+        .expect("the writers have ended")
+        .end()
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_partitioned_master_does_not_disrupt_the_leader_when_it_returns() {
     // Slow enough that a busy machine is not taken for a dead one.
-    let timing = Timing { heartbeat_ms: 100, election_min_ms: 1_500, election_max_ms: 2_000 };
+    let timing = Timing {
+        heartbeat_ms: 100,
+        election_min_ms: 1_500,
+        election_max_ms: 2_000,
+    };
     let masters = Masters::timed(3, SnapshotPolicy::default(), timing).await;
     let leader = masters.leader(&[1, 2, 3]).await;
     let lonely = leader % 3 + 1;
     let third = lonely % 3 + 1;
-    masters.until(lonely, |s| s.leader == Some(node(leader))).await;
+    masters
+        .until(lonely, |s| s.leader == Some(node(leader)))
+        .await;
     let term = masters.raft(leader).status().term;
-    masters.network.partition(&[peer(lonely)], &[peer(leader), peer(third)]);
+    masters
+        .network
+        .partition(&[peer(lonely)], &[peer(leader), peer(third)]);
     for i in 0..50 {
-        masters.write_at(leader, &format!("k{i}"), "v").await.unwrap();
+        masters
+            .write_at(leader, &format!("k{i}"), "v")
+            .await
+            .unwrap();
     }
     // Two rounds of pre-votes to two masters each: they fail, so its term stays.
-    timeout(PATIENCE, masters.network.refused(peer(lonely), 4)).await.expect("it stands for election");
+    timeout(PATIENCE, masters.network.refused(peer(lonely), 4))
+        .await
+        .expect("it stands for election");
     assert_eq!(masters.raft(lonely).status().term, term);
     masters.network.heal();
     masters.agree().await;
@@ -267,26 +364,59 @@ async fn a_partitioned_master_does_not_disrupt_the_leader_when_it_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn leadership_is_transferred_and_members_change() {
     // Slow enough that a busy machine is not taken for a dead one.
-    let timing = Timing { heartbeat_ms: 100, election_min_ms: 1_500, election_max_ms: 2_000 };
+    let timing = Timing {
+        heartbeat_ms: 100,
+        election_min_ms: 1_500,
+        election_max_ms: 2_000,
+    };
     let mut masters = Masters::timed(3, SnapshotPolicy::default(), timing).await;
     let leader = masters.leader(&[1, 2, 3]).await;
     let to = leader % 3 + 1;
     masters.write_at(leader, "before", "1").await.unwrap();
-    masters.raft(leader).transfer_leader(node(to)).await.unwrap();
+    masters
+        .raft(leader)
+        .transfer_leader(node(to))
+        .await
+        .unwrap();
     assert_eq!(masters.leader(&[1, 2, 3]).await, to);
     masters.write_at(to, "after", "1").await.unwrap();
     // Addresses change; identities and votes stay.
     let addrs = vec!["/ip4/127.0.0.1/tcp/9999".parse().unwrap()];
-    masters.raft(to).set_addrs(node(leader), addrs.clone()).await.unwrap();
-    let status = masters.until(leader, |s| s.voters.iter().any(|(_, i)| i.addrs == addrs)).await;
-    assert!(status.voters.iter().any(|(n, i)| *n == node(leader) && i.peer == peer(leader)));
+    masters
+        .raft(to)
+        .set_addrs(node(leader), addrs.clone())
+        .await
+        .unwrap();
+    let status = masters
+        .until(leader, |s| s.voters.iter().any(|(_, i)| i.addrs == addrs))
+        .await;
+    assert!(
+        status
+            .voters
+            .iter()
+            .any(|(n, i)| *n == node(leader) && i.peer == peer(leader))
+    );
     // A fourth joins, another leaves.
     masters.add(4).await;
-    masters.raft(to).add_learner(node(4), info(4)).await.unwrap();
+    masters
+        .raft(to)
+        .add_learner(node(4), info(4))
+        .await
+        .unwrap();
     masters.raft(to).promote(vec![node(4)]).await.unwrap();
     masters.raft(to).remove(node(leader)).await.unwrap();
-    let voters = masters.raft(to).status().voters.iter().map(|(n, _)| *n).collect::<BTreeSet<_>>();
-    let expected = [1, 2, 3, 4].into_iter().filter(|n| *n != leader).map(node).collect::<BTreeSet<_>>();
+    let voters = masters
+        .raft(to)
+        .status()
+        .voters
+        .iter()
+        .map(|(n, _)| *n)
+        .collect::<BTreeSet<_>>();
+    let expected = [1, 2, 3, 4]
+        .into_iter()
+        .filter(|n| *n != leader)
+        .map(node)
+        .collect::<BTreeSet<_>>();
     assert_eq!(voters, expected);
     masters.stop(leader).await;
     masters.write("later", "1").await;
@@ -307,12 +437,17 @@ async fn masters_of_another_cluster_are_refused() {
         snapshots: SnapshotPolicy::default(),
         authorise: Arc::new(self::masters(8, 2)),
     };
-    let foreign = start_on(disk_at(dir.path(), [2; 16]), settings, &tasks).await.unwrap();
+    let foreign = start_on(disk_at(dir.path(), [2; 16]), settings, &tasks)
+        .await
+        .unwrap();
     masters.raft(1).add_learner(node(2), info(2)).await.unwrap();
     for i in 0..20 {
         masters.write(&format!("k{i}"), "v").await;
     }
-    assert_eq!((foreign.status().last_log, foreign.status().applied), (0, 0));
+    assert_eq!(
+        (foreign.status().last_log, foreign.status().applied),
+        (0, 0)
+    );
     assert!(tasks.shutdown(PATIENCE).await);
     // The same node id with the right certificate catches up.
     drop(foreign);

@@ -25,8 +25,15 @@ use crate::{
 
 async fn one(dir: &Path, n: u8) -> Result<(Raft, Tasks), ClusterError> {
     let tasks = Tasks::new();
-    let raft =
-        start(dir, n, &test_network::TestNetwork::default(), SnapshotPolicy::default(), Timing::LAN, &tasks).await?;
+    let raft = start(
+        dir,
+        n,
+        &test_network::TestNetwork::default(),
+        SnapshotPolicy::default(),
+        Timing::LAN,
+        &tasks,
+    )
+    .await?;
     Ok((raft, tasks))
 }
 
@@ -62,11 +69,16 @@ async fn a_log_serves_its_node_and_repo_only() {
         authorise: Arc::new(masters(9, 1)),
     };
     let tasks = Tasks::new();
-    assert!(is_identity(start_on(disk_at(dir.path(), [77; 16]), settings, &tasks).await));
+    assert!(is_identity(
+        start_on(disk_at(dir.path(), [77; 16]), settings, &tasks).await
+    ));
     assert!(tasks.shutdown(PATIENCE).await);
     // Its own log is complete.
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
-    raft.watch().wait_for(|s| s.is_leader && s.applied >= applied).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.is_leader && s.applied >= applied)
+        .await
+        .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     // Without the identity file.
@@ -88,7 +100,9 @@ async fn a_log_behind_the_state_is_refused() {
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     std::fs::remove_dir_all(dir.path().join("raft/log")).unwrap();
-    let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else { panic!("it started") };
+    let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
+        panic!("it started")
+    };
     assert!(reason.contains("votes"), "{reason}");
 }
 
@@ -98,11 +112,26 @@ async fn a_state_above_this_builds_feature_level_is_refused() {
     written(dir.path()).await;
     let disk = disk_at(dir.path(), [1; 16]);
     let mut batch = Batch::new();
-    batch.put(META, META_KEY, [&[2][..], &(FEATURE_LEVEL + 1).to_be_bytes(), b"newer"].concat());
+    batch.put(
+        META,
+        META_KEY,
+        [&[2][..], &(FEATURE_LEVEL + 1).to_be_bytes(), b"newer"].concat(),
+    );
     disk.kv.commit(batch, Durability::Immediate).unwrap();
     drop(disk);
-    let Err(error) = one(dir.path(), 1).await else { panic!("it started") };
-    assert!(matches!(error, ClusterError::Level { supported: FEATURE_LEVEL, .. }), "{error}");
+    let Err(error) = one(dir.path(), 1).await else {
+        panic!("it started")
+    };
+    assert!(
+        matches!(
+            error,
+            ClusterError::Level {
+                supported: FEATURE_LEVEL,
+                ..
+            }
+        ),
+        "{error}"
+    );
     assert!(error.to_string().contains("upgrade it"), "{error}");
 }
 
@@ -122,7 +151,9 @@ async fn a_lost_log_and_state_are_not_taken_for_new_ones() {
     drop(raft);
     std::fs::remove_dir_all(dir.path().join("raft")).unwrap();
     std::fs::remove_file(dir.path().join("cluster.redb")).unwrap();
-    let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else { panic!("it started") };
+    let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
+        panic!("it started")
+    };
     assert!(reason.contains("votes"), "{reason}");
     // With another node id it is a new log.
     let (raft, tasks) = one(dir.path(), 2).await.unwrap();
@@ -132,8 +163,13 @@ async fn a_lost_log_and_state_are_not_taken_for_new_ones() {
 
 /// Erases the last frame of the log in `dir`, like a disk that loses an acknowledged write.
 fn forget_last_frame(dir: &Path) {
-    let files = std::fs::read_dir(dir.join("raft/log")).unwrap().map(|entry| entry.unwrap().path());
-    let path = files.filter(|path| path.extension().is_some_and(|e| e == "wal")).max().unwrap();
+    let files = std::fs::read_dir(dir.join("raft/log"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let path = files
+        .filter(|path| path.extension().is_some_and(|e| e == "wal"))
+        .max()
+        .unwrap();
     let mut bytes = std::fs::read(&path).unwrap();
     let at = bytes.windows(4).rposition(|w| w == b"WFR1").unwrap();
     bytes[at..].fill(0);
@@ -153,8 +189,13 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
         }
     };
     for _ in 0..2 {
-        let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else { panic!("it started") };
-        assert!(reason.contains("rolled back") && reason.contains(&format!("ends at entry {last},")), "{reason}");
+        let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
+            panic!("it started")
+        };
+        assert!(
+            reason.contains("rolled back") && reason.contains(&format!("ends at entry {last},")),
+            "{reason}"
+        );
     }
     // The same for a log that is older than the state.
     let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -164,7 +205,9 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
         one(new.path(), 1).await.unwrap()
     };
     raft.watch().wait_for(|s| s.is_leader).await.unwrap();
-    raft.propose(vec![Request::once(Command::Noop { payload: vec![2] })]).await.unwrap();
+    raft.propose(vec![Request::once(Command::Noop { payload: vec![2] })])
+        .await
+        .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     let log = new.path().join("raft/log");
@@ -180,7 +223,10 @@ async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_whe
     // Commits of the state are lazy: it may be lost while the log is complete.
     std::fs::remove_file(dir.path().join("cluster.redb")).unwrap();
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
-    raft.watch().wait_for(|s| s.is_leader && s.applied >= applied).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.is_leader && s.applied >= applied)
+        .await
+        .unwrap();
     raft.snapshot_now().await.unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
@@ -194,11 +240,17 @@ async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_whe
     };
     damage();
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
-    raft.watch().wait_for(|s| s.is_leader && s.applied >= applied).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.is_leader && s.applied >= applied)
+        .await
+        .unwrap();
     raft.snapshot_now().await.unwrap();
     // Without the log's first entries the state cannot be rebuilt.
     raft.inner.raft.trigger().purge_log(applied).await.unwrap();
-    raft.watch().wait_for(|s| s.purged >= applied).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.purged >= applied)
+        .await
+        .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     damage();
@@ -213,10 +265,17 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
     let dir = tempfile::tempdir().unwrap();
     let applied = written(dir.path()).await;
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
-    raft.watch().wait_for(|s| s.is_leader && s.applied >= applied).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.is_leader && s.applied >= applied)
+        .await
+        .unwrap();
     // The next segment cannot be created without the folder.
     std::fs::rename(dir.path().join("raft/log"), dir.path().join("raft/gone")).unwrap();
-    let noop = || vec![Request::once(Command::Noop { payload: vec![3; 60_000] })];
+    let noop = || {
+        vec![Request::once(Command::Noop {
+            payload: vec![3; 60_000],
+        })]
+    };
     let mut acknowledged = 0;
     let error = loop {
         match raft.propose(noop()).await {
@@ -226,18 +285,39 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
         assert!(acknowledged < 100, "a log of 1 MiB took 6 MB");
     };
     let why = "the log cannot be written";
-    assert!(matches!(&error, ProposeError::Stopped(text) if text.starts_with(why)), "{error}");
-    let status = raft.watch().wait_for(|s| s.stopped.is_some()).await.unwrap().clone();
-    assert_eq!((status.leader, &status.leader_info, status.is_leader), (None, &None, false));
-    assert!(status.stopped.is_some_and(|text| text.contains(why) && text.contains("then restart")));
+    assert!(
+        matches!(&error, ProposeError::Stopped(text) if text.starts_with(why)),
+        "{error}"
+    );
+    let status = raft
+        .watch()
+        .wait_for(|s| s.stopped.is_some())
+        .await
+        .unwrap()
+        .clone();
+    assert_eq!(
+        (status.leader, &status.leader_info, status.is_leader),
+        (None, &None, false)
+    );
+    assert!(
+        status
+            .stopped
+            .is_some_and(|text| text.contains(why) && text.contains("then restart"))
+    );
     let again = raft.propose(noop()).await;
-    assert!(matches!(&again, Err(ProposeError::Stopped(text)) if text.contains(why)), "{again:?}");
+    assert!(
+        matches!(&again, Err(ProposeError::Stopped(text)) if text.contains(why)),
+        "{again:?}"
+    );
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     // With the folder back, no acknowledged entry is lost.
     std::fs::rename(dir.path().join("raft/gone"), dir.path().join("raft/log")).unwrap();
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
-    raft.watch().wait_for(|s| s.is_leader && s.applied >= applied + acknowledged).await.unwrap();
+    raft.watch()
+        .wait_for(|s| s.is_leader && s.applied >= applied + acknowledged)
+        .await
+        .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
 }
 
@@ -245,18 +325,32 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
 #[tokio::test]
 async fn entries_that_wait_for_a_failed_write_report_why_it_failed() {
     let dir = tempfile::tempdir().unwrap();
-    let RaftFiles { folder, wal: (wal, recovered), .. } = disk_at(dir.path(), [0; 16]);
+    let RaftFiles {
+        folder,
+        wal: (wal, recovered),
+        ..
+    } = disk_at(dir.path(), [0; 16]);
     let mut log = LogStore::open(wal, recovered).await.unwrap();
     std::fs::rename(folder.join("log"), folder.join("gone")).unwrap();
-    let leader_id = CommittedLeaderId { term: 1, node_id: 1 };
+    let leader_id = CommittedLeaderId {
+        term: 1,
+        node_id: 1,
+    };
     let payload = || EntryPayload::Normal(LoggedEntry(vec![3; 60_000].into()));
     for index in 0..100 {
-        let entry = EntryOf { log_id: LogId { leader_id, index }, payload: payload() };
+        let entry = EntryOf {
+            log_id: LogId { leader_id, index },
+            payload: payload(),
+        };
         log.append([entry], IOFlushed::noop()).await.unwrap();
     }
     let mut entries = std::pin::pin!(log.entries_stream(..).await);
     let error = loop {
-        match entries.next().await.expect("6 MB fitted into a log of 1 MiB") {
+        match entries
+            .next()
+            .await
+            .expect("6 MB fitted into a log of 1 MiB")
+        {
             Ok(_) => {}
             Err(error) => break error.to_string(),
         }

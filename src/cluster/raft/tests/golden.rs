@@ -8,7 +8,9 @@ use std::{
 use data_encoding::HEXLOWER;
 use openraft::{
     EntryPayload, Membership, StoredMembership,
-    raft::{StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{
+        StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    },
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -20,8 +22,8 @@ use crate::{
         state_machine::Applied,
         stored::{self, Stored},
         types::{
-            CommittedLeaderId, EntryOf, LogIdOf, MasterNode, MembershipOf, SnapshotMetaOf, TypeConfig, VoteOf,
-            decode_entry, encode_entry,
+            CommittedLeaderId, EntryOf, LogIdOf, MasterNode, MembershipOf, SnapshotMetaOf,
+            TypeConfig, VoteOf, decode_entry, encode_entry,
         },
         wire::{AppendRequest, RaftRequest, RaftResponse},
     },
@@ -44,18 +46,33 @@ impl Lines {
 
     fn message<T: Serialize + DeserializeOwned>(&mut self, name: &str, value: T) {
         let bytes = cbor::to_vec(&value);
-        assert_eq!(cbor::to_vec(&cbor::from_slice::<T>(&bytes, bytes.len()).unwrap()), bytes);
+        assert_eq!(
+            cbor::to_vec(&cbor::from_slice::<T>(&bytes, bytes.len()).unwrap()),
+            bytes
+        );
         self.bytes(name, &bytes);
     }
 }
 
 fn log_id(index: u64) -> LogIdOf {
-    LogIdOf { leader_id: CommittedLeaderId { term: 7, node_id: node(5).0 }, index }
+    LogIdOf {
+        leader_id: CommittedLeaderId {
+            term: 7,
+            node_id: node(5).0,
+        },
+        index,
+    }
 }
 
 fn membership(configs: &[&[u8]], nodes: &[u8]) -> MembershipOf {
-    let configs = configs.iter().map(|ids| ids.iter().map(|n| node(*n).0).collect::<BTreeSet<_>>()).collect();
-    let nodes: BTreeMap<_, _> = nodes.iter().map(|n| (node(*n).0, MasterNode::from(info(*n)))).collect();
+    let configs = configs
+        .iter()
+        .map(|ids| ids.iter().map(|n| node(*n).0).collect::<BTreeSet<_>>())
+        .collect();
+    let nodes: BTreeMap<_, _> = nodes
+        .iter()
+        .map(|n| (node(*n).0, MasterNode::from(info(*n))))
+        .collect();
     Membership::new(configs, nodes).unwrap()
 }
 
@@ -69,42 +86,106 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
     let stored = StoredMembership::new(Some(log_id(4)), membership(&[&[1, 2, 3]], &[1, 2, 3, 4]));
     lines.record("stored-membership", &stored);
     lines.record("applied-nothing", &Applied::default());
-    lines.record("applied", &Applied { last: Some(log_id(300)), membership: stored.clone() });
+    lines.record(
+        "applied",
+        &Applied {
+            last: Some(log_id(300)),
+            membership: stored.clone(),
+        },
+    );
     lines.record("snapshot-meta-of-nothing", &SnapshotMetaOf::default());
-    let meta = SnapshotMetaOf { last_log_id: Some(log_id(300)), last_membership: stored };
+    let meta = SnapshotMetaOf {
+        last_log_id: Some(log_id(300)),
+        last_membership: stored,
+    };
     lines.record("snapshot-meta", &meta);
     for (name, payload) in [
         ("entry-blank", EntryPayload::Blank),
-        ("entry-membership", EntryPayload::Membership(membership(&[&[1]], &[1]))),
-        ("entry-joint-membership", EntryPayload::Membership(membership(&[&[1], &[1, 2, 3]], &[1, 2, 3]))),
+        (
+            "entry-membership",
+            EntryPayload::Membership(membership(&[&[1]], &[1])),
+        ),
+        (
+            "entry-joint-membership",
+            EntryPayload::Membership(membership(&[&[1], &[1, 2, 3]], &[1, 2, 3])),
+        ),
     ] {
-        let bytes = encode_entry(&EntryOf { log_id: log_id(300), payload });
+        let bytes = encode_entry(&EntryOf {
+            log_id: log_id(300),
+            payload,
+        });
         assert_eq!(encode_entry(&decode_entry(bytes.clone()).unwrap()), bytes);
         lines.bytes(name, &bytes);
     }
-    lines.message("snapshot-head", SnapshotHead { vote, meta, bytes: 70_000 });
-    let heartbeat = AppendRequest { vote, prev: None, commit: None, entries: vec![] };
+    lines.message(
+        "snapshot-head",
+        SnapshotHead {
+            vote,
+            meta,
+            bytes: 70_000,
+        },
+    );
+    let heartbeat = AppendRequest {
+        vote,
+        prev: None,
+        commit: None,
+        entries: vec![],
+    };
     lines.message("ask-heartbeat", RaftRequest::Append(heartbeat));
     let entries = vec![serde_bytes::ByteBuf::from([1, 0])];
     lines.message(
         "ask-append",
-        RaftRequest::Append(AppendRequest { vote, prev: Some(log_id(8)), commit: Some(log_id(9)), entries }),
+        RaftRequest::Append(AppendRequest {
+            vote,
+            prev: Some(log_id(8)),
+            commit: Some(log_id(9)),
+            entries,
+        }),
     );
-    lines.message("ask-vote", RaftRequest::Vote(VoteRequest::new(vote, Some(log_id(9)))));
-    let handed_over = VoteRequest { vote, last_log_id: None, leadership_transfer: true };
+    lines.message(
+        "ask-vote",
+        RaftRequest::Vote(VoteRequest::new(vote, Some(log_id(9)))),
+    );
+    let handed_over = VoteRequest {
+        vote,
+        last_log_id: None,
+        leadership_transfer: true,
+    };
     lines.message("ask-pre-vote", RaftRequest::PreVote(handed_over));
-    lines.message("ask-transfer", RaftRequest::Transfer(TransferLeaderRequest::new(vote, node(2).0, Some(log_id(9)))));
+    lines.message(
+        "ask-transfer",
+        RaftRequest::Transfer(TransferLeaderRequest::new(vote, node(2).0, Some(log_id(9)))),
+    );
     lines.message("answer-appended", RaftResponse::Append(Ok(Some(log_id(9)))));
-    lines.message("answer-conflict", RaftResponse::Append(Err(StreamAppendError::Conflict(log_id(9)))));
-    lines.message("answer-higher-vote", RaftResponse::Append(Err(StreamAppendError::HigherVote(vote))));
-    lines.message("answer-vote", RaftResponse::Vote(VoteResponse::<TypeConfig>::new(vote, Some(log_id(9)), true)));
+    lines.message(
+        "answer-conflict",
+        RaftResponse::Append(Err(StreamAppendError::Conflict(log_id(9)))),
+    );
+    lines.message(
+        "answer-higher-vote",
+        RaftResponse::Append(Err(StreamAppendError::HigherVote(vote))),
+    );
+    lines.message(
+        "answer-vote",
+        RaftResponse::Vote(VoteResponse::<TypeConfig>::new(vote, Some(log_id(9)), true)),
+    );
     lines.message("answer-transfer", RaftResponse::Transfer(Ok(())));
-    let changed = TransferLeaderError::VoteChanged { expected: vote, actual: vote };
+    let changed = TransferLeaderError::VoteChanged {
+        expected: vote,
+        actual: vote,
+    };
     lines.message("answer-vote-changed", RaftResponse::Transfer(Err(changed)));
-    let behind = TransferLeaderError::LogNotFlushed { expected: Some(log_id(9)), actual: None };
+    let behind = TransferLeaderError::LogNotFlushed {
+        expected: Some(log_id(9)),
+        actual: None,
+    };
     lines.message("answer-not-flushed", RaftResponse::Transfer(Err(behind)));
     lines.message("answer-installed", RaftResponse::Installed(vote));
-    assert!(lines.0 == include_str!("golden.txt"), "the bytes have changed; they are now\n{}", lines.0);
+    assert!(
+        lines.0 == include_str!("golden.txt"),
+        "the bytes have changed; they are now\n{}",
+        lines.0
+    );
 }
 
 #[test]
@@ -120,8 +201,17 @@ fn unknown_fields_of_a_record_are_refused() {
         term: u64,
         node_id: u64,
     }
-    let newer = Newer { leader_id: Leader { term: 1, node_id: 2 }, committed: true, since: 3 };
-    let error = stored::decode::<VoteOf>(&cbor::to_vec(&newer)).unwrap_err().to_string();
+    let newer = Newer {
+        leader_id: Leader {
+            term: 1,
+            node_id: 2,
+        },
+        committed: true,
+        since: 3,
+    };
+    let error = stored::decode::<VoteOf>(&cbor::to_vec(&newer))
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("unknown field `since`"), "{error}");
 }
 
@@ -129,7 +219,10 @@ fn unknown_fields_of_a_record_are_refused() {
 #[test]
 fn the_bytes_are_those_of_openraft() {
     fn same<T: Stored + Serialize>(value: &T) {
-        assert_eq!(HEXLOWER.encode(&stored::encode(value)), HEXLOWER.encode(&cbor::to_vec(value)));
+        assert_eq!(
+            HEXLOWER.encode(&stored::encode(value)),
+            HEXLOWER.encode(&cbor::to_vec(value))
+        );
     }
     let vote = VoteOf::new_committed(7, node(5).0);
     let joint = membership(&[&[1], &[1, 2, 3]], &[1, 2, 3, 4]);
@@ -139,12 +232,29 @@ fn the_bytes_are_those_of_openraft() {
     same(&joint);
     same(&stored);
     same(&SnapshotMetaOf::default());
-    same(&SnapshotMetaOf { last_log_id: Some(log_id(300)), last_membership: stored });
+    same(&SnapshotMetaOf {
+        last_log_id: Some(log_id(300)),
+        last_membership: stored,
+    });
     same(&VoteRequest::<TypeConfig>::new(vote, Some(log_id(9))));
-    same(&VoteResponse::<TypeConfig>::new(vote, Some(log_id(9)), true));
-    same(&TransferLeaderRequest::<TypeConfig>::new(vote, node(2).0, Some(log_id(9))));
+    same(&VoteResponse::<TypeConfig>::new(
+        vote,
+        Some(log_id(9)),
+        true,
+    ));
+    same(&TransferLeaderRequest::<TypeConfig>::new(
+        vote,
+        node(2).0,
+        Some(log_id(9)),
+    ));
     same(&StreamAppendError::<TypeConfig>::Conflict(log_id(9)));
     same(&StreamAppendError::<TypeConfig>::HigherVote(vote));
-    same(&TransferLeaderError::<TypeConfig>::VoteChanged { expected: vote, actual: vote });
-    same(&TransferLeaderError::<TypeConfig>::LogNotFlushed { expected: Some(log_id(9)), actual: None });
+    same(&TransferLeaderError::<TypeConfig>::VoteChanged {
+        expected: vote,
+        actual: vote,
+    });
+    same(&TransferLeaderError::<TypeConfig>::LogNotFlushed {
+        expected: Some(log_id(9)),
+        actual: None,
+    });
 }

@@ -29,7 +29,12 @@ impl Masters {
     }
 
     pub async fn timed(count: u8, snapshots: SnapshotPolicy, timing: Timing) -> Self {
-        let mut masters = Masters { network: TestNetwork::default(), nodes: BTreeMap::new(), snapshots, timing };
+        let mut masters = Masters {
+            network: TestNetwork::default(),
+            nodes: BTreeMap::new(),
+            snapshots,
+            timing,
+        };
         masters.add(1).await;
         masters.raft(1).initialize(info(1)).await.unwrap();
         masters.until(1, |s| s.is_leader).await;
@@ -38,21 +43,40 @@ impl Masters {
             masters.raft(1).add_learner(node(n), info(n)).await.unwrap();
         }
         if count > 1 {
-            masters.raft(1).promote((2..=count).map(node).collect()).await.unwrap();
+            masters
+                .raft(1)
+                .promote((2..=count).map(node).collect())
+                .await
+                .unwrap();
         }
         masters.write("founded", "1").await;
         masters
     }
 
     pub async fn add(&mut self, n: u8) {
-        self.nodes.insert(n, Node { dir: tempfile::tempdir().unwrap(), running: None });
+        self.nodes.insert(
+            n,
+            Node {
+                dir: tempfile::tempdir().unwrap(),
+                running: None,
+            },
+        );
         self.start(n).await;
     }
 
     pub async fn start(&mut self, n: u8) {
         let tasks = Tasks::new();
         let node = self.nodes.get_mut(&n).unwrap();
-        let raft = start(node.dir.path(), n, &self.network, self.snapshots, self.timing, &tasks).await.unwrap();
+        let raft = start(
+            node.dir.path(),
+            n,
+            &self.network,
+            self.snapshots,
+            self.timing,
+            &tasks,
+        )
+        .await
+        .unwrap();
         node.running = Some((raft, tasks));
     }
 
@@ -67,12 +91,18 @@ impl Masters {
     }
 
     pub fn running(&self) -> Vec<u8> {
-        self.nodes.iter().filter(|(_, node)| node.running.is_some()).map(|(n, _)| *n).collect()
+        self.nodes
+            .iter()
+            .filter(|(_, node)| node.running.is_some())
+            .map(|(n, _)| *n)
+            .collect()
     }
 
     pub async fn until(&self, n: u8, is: impl FnMut(&RaftStatus) -> bool) -> RaftStatus {
         let mut status = self.raft(n).watch();
-        let found = timeout(PATIENCE, status.wait_for(is)).await.map(|s| s.unwrap().clone());
+        let found = timeout(PATIENCE, status.wait_for(is))
+            .await
+            .map(|s| s.unwrap().clone());
         found.unwrap_or_else(|_| panic!("node {n} never got there: {:?}", self.raft(n).status()))
     }
 
@@ -82,7 +112,11 @@ impl Masters {
         let mut watches: Vec<_> = watches.collect();
         let found = timeout(PATIENCE, async {
             loop {
-                let leading: Vec<u8> = among.iter().copied().filter(|n| self.raft(*n).status().is_leader).collect();
+                let leading: Vec<u8> = among
+                    .iter()
+                    .copied()
+                    .filter(|n| self.raft(*n).status().is_leader)
+                    .collect();
                 for n in &leading {
                     if self.raft(*n).read_barrier().await.is_ok() {
                         return *n;
@@ -98,12 +132,26 @@ impl Masters {
             }
         });
         let status = |n: &u8| self.raft(*n).status();
-        found.await.unwrap_or_else(|_| panic!("no leader: {:?}", among.iter().map(status).collect::<Vec<_>>()))
+        found.await.unwrap_or_else(|_| {
+            panic!(
+                "no leader: {:?}",
+                among.iter().map(status).collect::<Vec<_>>()
+            )
+        })
     }
 
     pub async fn write_at(&self, n: u8, key: &str, value: &str) -> Result<u64, ProposeError> {
-        let command = Command::SetSetting { key: key.into(), value: value.into(), expect: None };
-        match self.raft(n).propose(vec![Request::once(found()), Request::once(command)]).await?.pop() {
+        let command = Command::SetSetting {
+            key: key.into(),
+            value: value.into(),
+            expect: None,
+        };
+        match self
+            .raft(n)
+            .propose(vec![Request::once(found()), Request::once(command)])
+            .await?
+            .pop()
+        {
             Some(Reply::Setting { revision }) => Ok(revision),
             other => panic!("{other:?}"),
         }
@@ -116,14 +164,18 @@ impl Masters {
                 let leader = self.leader(&self.running()).await;
                 match self.write_at(leader, key, value).await {
                     Ok(revision) => return revision,
-                    Err(ProposeError::NotLeader { .. } | ProposeError::Timeout | ProposeError::Busy) => {
+                    Err(
+                        ProposeError::NotLeader { .. } | ProposeError::Timeout | ProposeError::Busy,
+                    ) => {
                         tokio::task::yield_now().await;
                     }
                     Err(e) => panic!("{e}"),
                 }
             }
         };
-        timeout(PATIENCE, writing).await.expect("a write goes through")
+        timeout(PATIENCE, writing)
+            .await
+            .expect("a write goes through")
     }
 
     /// Waits until all running masters have applied what the leader has, and compares their states.
@@ -135,7 +187,10 @@ impl Masters {
         for n in &running {
             self.until(*n, |s| s.applied >= last).await;
         }
-        let hashes: BTreeSet<_> = running.iter().map(|n| self.raft(*n).state().state_hash().unwrap()).collect();
+        let hashes: BTreeSet<_> = running
+            .iter()
+            .map(|n| self.raft(*n).state().state_hash().unwrap())
+            .collect();
         assert_eq!(hashes.len(), 1, "the states differ");
     }
 
@@ -148,7 +203,14 @@ impl Masters {
 
 /// The founding command, which settings need; repeating it is harmless.
 pub(super) fn found() -> Command {
-    let founder =
-        crate::cluster::model::MemberInfo { peer: peer(1), storage_id: [1; 16], role: Role::Master, addrs: vec![] };
-    Command::Found { cluster: ClusterKey::from_seed([9; 32]).id(), founder }
+    let founder = crate::cluster::model::MemberInfo {
+        peer: peer(1),
+        storage_id: [1; 16],
+        role: Role::Master,
+        addrs: vec![],
+    };
+    Command::Found {
+        cluster: ClusterKey::from_seed([9; 32]).id(),
+        founder,
+    }
 }

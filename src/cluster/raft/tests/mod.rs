@@ -43,7 +43,14 @@ fn peer(n: u8) -> PeerId {
 }
 
 fn info(n: u8) -> MasterInfo {
-    MasterInfo { peer: peer(n), addrs: vec![format!("/ip4/127.0.0.1/tcp/{}", 4000 + u16::from(n)).parse().unwrap()] }
+    MasterInfo {
+        peer: peer(n),
+        addrs: vec![
+            format!("/ip4/127.0.0.1/tcp/{}", 4000 + u16::from(n))
+                .parse()
+                .unwrap(),
+        ],
+    }
 }
 
 fn node(n: u8) -> NodeId {
@@ -52,8 +59,16 @@ fn node(n: u8) -> NodeId {
 
 fn masters(seed: u8, n: u8) -> CertifiedMasters {
     let cluster = ClusterKey::from_seed([seed; 32]);
-    let subject = Subject { peer_key: key(n).public(), node: Some(node(n)), role: Role::Master, epoch: 1 };
-    CertifiedMasters { cluster: cluster.id(), certificate: cluster.certify(subject, 0) }
+    let subject = Subject {
+        peer_key: key(n).public(),
+        node: Some(node(n)),
+        role: Role::Master,
+        epoch: 1,
+    };
+    CertifiedMasters {
+        cluster: cluster.id(),
+        certificate: cluster.certify(subject, 0),
+    }
 }
 
 fn disk_at(dir: &Path, storage_id: [u8; 16]) -> RaftFiles {
@@ -61,7 +76,10 @@ fn disk_at(dir: &Path, storage_id: [u8; 16]) -> RaftFiles {
     std::fs::create_dir_all(folder.join("log")).unwrap();
     RaftFiles {
         wal: Wal::open(&folder.join("log"), 1 << 20, None).unwrap(),
-        kv: Arc::new(WriteBehind::new(RedbKv::open(&dir.join("cluster.redb"), 4 << 20, None).unwrap(), 2_048)),
+        kv: Arc::new(WriteBehind::new(
+            RedbKv::open(&dir.join("cluster.redb"), 4 << 20, None).unwrap(),
+            2_048,
+        )),
         storage_id,
         marker: dir.join("begun"),
         folder,
@@ -90,11 +108,25 @@ impl Raft {
     /// Starts a change of the voters and stops it halfway: commits the joint membership, but does not propose the one
     /// with `voters` alone.
     pub(crate) async fn change_halfway(&self, voters: impl IntoIterator<Item = NodeId>) {
-        let known = self.inner.raft.metrics().borrow_watched().membership_config.membership().clone();
+        let known = self
+            .inner
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .clone();
         let mut configs = known.get_joint_config().clone();
         configs.push(voters.into_iter().map(|node| node.0).collect());
-        let nodes: BTreeMap<_, _> = known.nodes().map(|(id, node)| (*id, node.clone())).collect();
+        let nodes: BTreeMap<_, _> = known
+            .nodes()
+            .map(|(id, node)| (*id, node.clone()))
+            .collect();
         let joint = Membership::new(configs, nodes).unwrap();
-        self.inner.raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap();
+        self.inner
+            .raft
+            .append_membership(joint, EntryPayload::Blank, [])
+            .await
+            .unwrap();
     }
 }

@@ -36,7 +36,9 @@ impl Link for TestLink {
         let to = self.far.clone();
         Box::pin(async move {
             let (near, far) = io::duplex(64 * 1024);
-            to.send(Box::new(far.compat())).await.map_err(|_| "refused")?;
+            to.send(Box::new(far.compat()))
+                .await
+                .map_err(|_| "refused")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }
@@ -47,7 +49,12 @@ impl Link for TestLink {
 }
 
 fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
-    AppendEntriesRequest { vote: VoteOf::new_committed(1, 1), prev_log_id: None, entries: vec![], leader_commit: None }
+    AppendEntriesRequest {
+        vote: VoteOf::new_committed(1, 1),
+        prev_log_id: None,
+        entries: vec![],
+        leader_commit: None,
+    }
 }
 
 async fn beat(
@@ -67,7 +74,10 @@ async fn beat(
 #[tokio::test]
 async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     let (far, mut streams) = mpsc::channel(4);
-    let link = Arc::new(TestLink { opened: AtomicUsize::new(0), far });
+    let link = Arc::new(TestLink {
+        opened: AtomicUsize::new(0),
+        far,
+    });
     let mut factory = NetworkFactory {
         node: node(1),
         link: link.clone(),
@@ -76,20 +86,28 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
         authorise: Arc::new(masters(9, 1)),
         response_limit: PATIENCE,
     };
-    let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+    let mut client = factory
+        .new_client(node(2).0, &MasterNode::from(info(2)))
+        .await;
     // Without a response, three heartbeats time out.
     let soon = Duration::from_millis(30);
     for _ in 0..3 {
         assert!(beat(&mut client, soon).await.is_none());
     }
     let (mut reader, mut writer) = streams.recv().await.unwrap().split();
-    let _: Hello = frame::read(&mut reader, MAX_FRAME_BYTES).await.unwrap().unwrap();
+    let _: Hello = frame::read(&mut reader, MAX_FRAME_BYTES)
+        .await
+        .unwrap()
+        .unwrap();
     // Then all requests, old and new, get a response.
     let answering = async {
         let mut asked = 0;
-        while let Ok(Some(RaftRequest::Append(_))) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+        while let Ok(Some(RaftRequest::Append(_))) = frame::read(&mut reader, MAX_FRAME_BYTES).await
+        {
             asked += 1;
-            frame::write(&mut writer, &RaftResponse::Append(Ok(None))).await.unwrap();
+            frame::write(&mut writer, &RaftResponse::Append(Ok(None)))
+                .await
+                .unwrap();
             if asked == 5 {
                 break;
             }
@@ -98,7 +116,10 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     };
     let beating = async {
         for _ in 0..2 {
-            assert!(matches!(beat(&mut client, PATIENCE).await, Some(Ok(Ok(None)))));
+            assert!(matches!(
+                beat(&mut client, PATIENCE).await,
+                Some(Ok(Ok(None)))
+            ));
         }
     };
     let (asked, ()) = tokio::join!(answering, beating);
@@ -116,16 +137,24 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
 async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
     let mut factory = NetworkFactory {
         node: node(1),
-        link: Arc::new(TestLink { opened: AtomicUsize::new(0), far: mpsc::channel(1).0 }),
+        link: Arc::new(TestLink {
+            opened: AtomicUsize::new(0),
+            far: mpsc::channel(1).0,
+        }),
         appended: tokio::sync::watch::channel(0).1,
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_limit: PATIENCE,
     };
-    let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+    let mut client = factory
+        .new_client(node(2).0, &MasterNode::from(info(2)))
+        .await;
     let began = time::timer_now();
     for _ in 0..20 {
-        assert!(matches!(beat(&mut client, PATIENCE).await, Some(Err(RPCError::Unreachable(_)))));
+        assert!(matches!(
+            beat(&mut client, PATIENCE).await,
+            Some(Err(RPCError::Unreachable(_)))
+        ));
     }
     assert_eq!((time::timer_now() - began).as_secs(), 1);
 }
@@ -135,25 +164,38 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
     let (far, mut streams) = mpsc::channel(1);
     let mut factory = NetworkFactory {
         node: node(1),
-        link: Arc::new(TestLink { opened: AtomicUsize::new(0), far }),
+        link: Arc::new(TestLink {
+            opened: AtomicUsize::new(0),
+            far,
+        }),
         appended: tokio::sync::watch::channel(0).1,
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_limit: Duration::from_secs(1),
     };
-    let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+    let mut client = factory
+        .new_client(node(2).0, &MasterNode::from(info(2)))
+        .await;
     let entries = (1..=16).map(|index| {
         let payload = EntryPayload::Normal(LoggedEntry(vec![0; 64 << 10].into()));
-        EntryOf { payload, ..blank_ent::<TypeConfig>(1, 1, index) }
+        EntryOf {
+            payload,
+            ..blank_ent::<TypeConfig>(1, 1, index)
+        }
     });
-    let request = AppendEntriesRequest { entries: entries.collect(), ..heartbeat() };
+    let request = AppendEntriesRequest {
+        entries: entries.collect(),
+        ..heartbeat()
+    };
     let following = async {
         let (mut stream, mut received) = (streams.recv().await.unwrap(), 0);
         while received < 1 << 20 {
             tokio::time::sleep(pause).await;
             received += stream.read(&mut [0; 16 << 10]).await.unwrap();
         }
-        frame::write(&mut stream, &RaftResponse::Append(Ok(None))).await.unwrap();
+        frame::write(&mut stream, &RaftResponse::Append(Ok(None)))
+            .await
+            .unwrap();
         std::future::pending().await
     };
     let began = time::timer_now();
@@ -176,7 +218,10 @@ async fn a_large_append_gets_the_time_that_a_slow_link_needs() {
 async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
     for deposed in [true, false] {
         let (far, mut streams) = mpsc::channel(1);
-        let link = Arc::new(TestLink { opened: AtomicUsize::new(0), far });
+        let link = Arc::new(TestLink {
+            opened: AtomicUsize::new(0),
+            far,
+        });
         let mut factory = NetworkFactory {
             node: node(1),
             link,
@@ -185,35 +230,81 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
             authorise: Arc::new(masters(9, 1)),
             response_limit: PATIENCE,
         };
-        let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+        let mut client = factory
+            .new_client(node(2).0, &MasterNode::from(info(2)))
+            .await;
         let requests = futures::stream::iter([heartbeat(), heartbeat()]);
-        let responses = client.stream_append(requests, RPCOption::new(PATIENCE)).await.unwrap();
+        let responses = client
+            .stream_append(requests, RPCOption::new(PATIENCE))
+            .await
+            .unwrap();
         let mut follower = streams.recv().await.unwrap();
-        let second = if deposed { Err(StreamAppendError::HigherVote(VoteOf::new_committed(2, 2))) } else { Ok(None) };
+        let second = if deposed {
+            Err(StreamAppendError::HigherVote(VoteOf::new_committed(2, 2)))
+        } else {
+            Ok(None)
+        };
         for response in [Ok(None), second] {
-            frame::write(&mut follower, &RaftResponse::Append(response)).await.unwrap();
+            frame::write(&mut follower, &RaftResponse::Append(response))
+                .await
+                .unwrap();
         }
-        let confirmed: Vec<bool> = responses.map(|response| response.unwrap().is_ok()).collect().await;
+        let confirmed: Vec<bool> = responses
+            .map(|response| response.unwrap().is_ok())
+            .collect()
+            .await;
         assert_eq!(confirmed, [!deposed]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unauthenticated_streams_do_not_block_masters() {
-    let (dir, network, tasks) = (tempfile::tempdir().unwrap(), test_network::TestNetwork::default(), Tasks::new());
-    let _raft = start(dir.path(), 1, &network, SnapshotPolicy::default(), Timing::LAN, &tasks).await.unwrap();
+    let (dir, network, tasks) = (
+        tempfile::tempdir().unwrap(),
+        test_network::TestNetwork::default(),
+        Tasks::new(),
+    );
+    let _raft = start(
+        dir.path(),
+        1,
+        &network,
+        SnapshotPolicy::default(),
+        Timing::LAN,
+        &tasks,
+    )
+    .await
+    .unwrap();
     // Four times the limit of one unauthenticated peer, without a hello.
     let mut silent = Vec::new();
     for _ in 0..256 {
-        silent.push(network.link(peer(9)).open(info(1), StreamKind::Snapshot).await.unwrap());
+        silent.push(
+            network
+                .link(peer(9))
+                .open(info(1), StreamKind::Snapshot)
+                .await
+                .unwrap(),
+        );
     }
-    let stream = network.link(peer(2)).open(info(1), StreamKind::Snapshot).await.unwrap();
+    let stream = network
+        .link(peer(2))
+        .open(info(1), StreamKind::Snapshot)
+        .await
+        .unwrap();
     let (mut reader, mut writer) = stream.split();
-    let hello = Hello { from: node(2), to: node(1), certificate: masters(9, 2).certificate };
+    let hello = Hello {
+        from: node(2),
+        to: node(1),
+        certificate: masters(9, 2).certificate,
+    };
     frame::write(&mut writer, &hello).await.unwrap();
     frame::write(&mut writer, &"no snapshot").await.unwrap();
-    let answer = timeout(PATIENCE, frame::read(&mut reader, MAX_FRAME_BYTES)).await.unwrap();
-    assert!(matches!(answer, Ok(Some(RaftResponse::Refused(_)))), "{answer:?}");
+    let answer = timeout(PATIENCE, frame::read(&mut reader, MAX_FRAME_BYTES))
+        .await
+        .unwrap();
+    assert!(
+        matches!(answer, Ok(Some(RaftResponse::Refused(_)))),
+        "{answer:?}"
+    );
     drop(silent);
     assert!(tasks.shutdown(PATIENCE).await);
 }

@@ -26,10 +26,17 @@ fn same_bytes<T: Stored>(bytes: &[u8]) -> T {
 
 #[tokio::test]
 async fn everything_the_first_release_wrote_is_read_and_written_alike() {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released/7db4378.tar.xz");
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released/7db4378.tar.xz");
     let dir = tempfile::tempdir().unwrap();
     let masters = ["m1", "m2", "m3"];
-    let unpacking = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(dir.path()).args(masters).status();
+    let unpacking = Command::new("tar")
+        .arg("-xJf")
+        .arg(archive)
+        .arg("-C")
+        .arg(dir.path())
+        .args(masters)
+        .status();
     if !unpacking.unwrap().success() {
         // tests/integration/released.rs reports it.
         return;
@@ -38,7 +45,11 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
     for master in masters {
         let path = dir.path().join(master);
         let repo = Repo::open(&path, StoreOptions::default()).unwrap();
-        let RaftFiles { wal: (wal, recovered), kv, .. } = RaftFiles::open(&repo).unwrap();
+        let RaftFiles {
+            wal: (wal, recovered),
+            kv,
+            ..
+        } = RaftFiles::open(&repo).unwrap();
         same_bytes::<VoteOf>(&recovered.vote.unwrap());
         same_bytes::<LogIdOf>(&recovered.committed.unwrap());
         same_bytes::<LogIdOf>(&recovered.purged.unwrap().1);
@@ -50,7 +61,10 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
                 assert_eq!(encode_entry(&entry), bytes);
                 if let EntryPayload::Normal(logged) = entry.payload {
                     let entry = Entry::decode_logged(index, &logged.0).unwrap();
-                    assert!(entry.requests.iter().all(|r| r.command.is_known()), "{entry:?}");
+                    assert!(
+                        entry.requests.iter().all(|r| r.command.is_known()),
+                        "{entry:?}"
+                    );
                     assert_eq!(entry.encode(), logged.0);
                 }
                 next = index + 1;
@@ -72,5 +86,9 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
         hashes.push((applied.last, state.state_hash().unwrap()));
     }
     // The master that was killed may lag.
-    assert!(hashes.iter().all(|(last, hash)| *last != hashes[0].0 || *hash == hashes[0].1));
+    assert!(
+        hashes
+            .iter()
+            .all(|(last, hash)| *last != hashes[0].0 || *hash == hashes[0].1)
+    );
 }

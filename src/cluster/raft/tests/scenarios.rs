@@ -19,7 +19,9 @@ async fn five() -> (Masters, [u8; 5]) {
 async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     let (mut masters, [leader, bridge, one, other, dead]) = five().await;
     masters.stop(dead).await;
-    masters.network.partition(&[peer(leader)], &[one, other].map(peer));
+    masters
+        .network
+        .partition(&[peer(leader)], &[one, other].map(peer));
     masters.leader(&[bridge, one, other]).await;
     masters.write("during", "1").await;
     masters.network.heal();
@@ -37,7 +39,11 @@ async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
     masters.agree().await;
     masters.network.partition(&[peer(1)], &[peer(2)]);
     let raft = &masters.raft(1).inner.raft;
-    let alone = Membership::new(vec![[node(2).0].into()], BTreeMap::from([(node(2).0, info(2).into())])).unwrap();
+    let alone = Membership::new(
+        vec![[node(2).0].into()],
+        BTreeMap::from([(node(2).0, info(2).into())]),
+    )
+    .unwrap();
     tokio::select! {
         ended = raft.append_membership(alone, EntryPayload::Blank, []) => panic!("without the other master: {ended:?}"),
         _ = masters.until(1, |status| status.voters.len() == 1) => {}
@@ -45,9 +51,18 @@ async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
     masters.stop(1).await;
     masters.start(1).await;
     masters.network.heal();
-    masters.until(2, |status| status.is_leader && status.voters.len() == 1).await;
+    masters
+        .until(2, |status| status.is_leader && status.voters.len() == 1)
+        .await;
     masters.write("afterwards", "1").await;
-    assert!(masters.raft(2).state().setting("founded").unwrap().is_some());
+    assert!(
+        masters
+            .raft(2)
+            .state()
+            .setting("founded")
+            .unwrap()
+            .is_some()
+    );
     masters.end().await;
 }
 
@@ -56,15 +71,27 @@ async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_removal_without_a_majority_loses_no_acknowledged_write() {
     let (mut masters, [leader, one, other, removed, behind]) = five().await;
-    masters.network.partition(&[leader, one, other].map(peer), &[removed, behind].map(peer));
+    masters.network.partition(
+        &[leader, one, other].map(peer),
+        &[removed, behind].map(peer),
+    );
     let revision = masters.write("known to three", "1").await;
-    masters.network.partition(&[peer(leader)], &[one, other].map(peer));
+    masters
+        .network
+        .partition(&[peer(leader)], &[one, other].map(peer));
     for n in [one, other] {
         masters.stop(n).await;
     }
     for n in [leader, behind] {
-        let removal = timeout(Duration::from_secs(2), masters.raft(n).remove(node(removed))).await;
-        assert!(!matches!(removal, Ok(Ok(()))), "a minority has changed the membership");
+        let removal = timeout(
+            Duration::from_secs(2),
+            masters.raft(n).remove(node(removed)),
+        )
+        .await;
+        assert!(
+            !matches!(removal, Ok(Ok(()))),
+            "a minority has changed the membership"
+        );
     }
     for n in [leader, removed] {
         masters.stop(n).await;
@@ -77,7 +104,16 @@ async fn a_removal_without_a_majority_loses_no_acknowledged_write() {
         }
         masters.write("afterwards", "1").await;
         masters.agree().await;
-        assert_eq!(masters.raft(behind).state().setting("known to three").unwrap().unwrap().revision, revision);
+        assert_eq!(
+            masters
+                .raft(behind)
+                .state()
+                .setting("known to three")
+                .unwrap()
+                .unwrap()
+                .revision,
+            revision
+        );
     }
     masters.end().await;
 }

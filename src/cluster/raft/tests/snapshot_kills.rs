@@ -16,7 +16,8 @@ use super::{
     *,
 };
 
-const NAME: &str = "cluster::raft::tests::snapshot_kills::masters_killed_at_each_step_of_a_snapshot_lose_nothing";
+const NAME: &str =
+    "cluster::raft::tests::snapshot_kills::masters_killed_at_each_step_of_a_snapshot_lose_nothing";
 const STEP: &str = "IPFS_KIT_TEST_KILL_AT";
 
 /// Counts the log events with a `snapshot_step` down to the kill.
@@ -24,7 +25,9 @@ struct Killer(AtomicUsize);
 
 impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Killer {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        if event.fields().any(|field| field.name() == "snapshot_step") && self.0.fetch_sub(1, Ordering::Relaxed) == 0 {
+        if event.fields().any(|field| field.name() == "snapshot_step")
+            && self.0.fetch_sub(1, Ordering::Relaxed) == 0
+        {
             // A slow step: writes that ought to wait for it, such as a purge of the log, get their chance not to.
             std::thread::park_timeout(Duration::from_millis(100));
             kill_process(getpid(), Signal::KILL).unwrap();
@@ -34,11 +37,16 @@ impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Killer {
 
 /// Starts a learner, which can get the state only from a snapshot, and stops both masters when it has it.
 async fn catch_up(dir: &Path, leader: &Raft, network: &TestNetwork, tasks: &Tasks) {
-    let learner = start(&dir.join("two"), 2, network, BY_HAND, Timing::LAN, tasks).await.unwrap();
+    let learner = start(&dir.join("two"), 2, network, BY_HAND, Timing::LAN, tasks)
+        .await
+        .unwrap();
     leader.add_learner(node(2), info(2)).await.unwrap();
     let last = leader.status().last_log;
     until(&learner, |status| status.applied >= last).await;
-    assert_eq!(leader.state().state_hash().unwrap(), learner.state().state_hash().unwrap());
+    assert_eq!(
+        leader.state().state_hash().unwrap(),
+        learner.state().state_hash().unwrap()
+    );
     assert!(tasks.shutdown(PATIENCE).await);
 }
 
@@ -46,22 +54,53 @@ async fn catch_up(dir: &Path, leader: &Raft, network: &TestNetwork, tasks: &Task
 #[ignore = "slow; .ci/run slow runs it"]
 async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
     if let Ok(step) = env::var(STEP) {
-        tracing_subscriber::registry().with(Killer(step.parse::<usize>().unwrap().into())).init();
-        let (dir, network, tasks) = (env::current_dir().unwrap(), TestNetwork::default(), Tasks::new());
-        return catch_up(&dir, &leader(&dir.join("one"), &network, &tasks).await, &network, &tasks).await;
+        tracing_subscriber::registry()
+            .with(Killer(step.parse::<usize>().unwrap().into()))
+            .init();
+        let (dir, network, tasks) = (
+            env::current_dir().unwrap(),
+            TestNetwork::default(),
+            Tasks::new(),
+        );
+        return catch_up(
+            &dir,
+            &leader(&dir.join("one"), &network, &tasks).await,
+            &network,
+            &tasks,
+        )
+        .await;
     }
     for step in 0..50 {
-        let (dir, network, tasks) = (tempfile::tempdir().unwrap(), TestNetwork::default(), Tasks::new());
+        let (dir, network, tasks) = (
+            tempfile::tempdir().unwrap(),
+            TestNetwork::default(),
+            Tasks::new(),
+        );
         let mut child = Command::new(env::current_exe().unwrap());
-        child.args(["--ignored", "--exact", NAME]).env(STEP, step.to_string()).current_dir(&dir);
+        child
+            .args(["--ignored", "--exact", NAME])
+            .env(STEP, step.to_string())
+            .current_dir(&dir);
         let ended = child.output().unwrap();
         if ended.status.success() {
             return assert!(step >= 7, "only {step} steps were logged");
         }
         assert_eq!(ended.status.signal(), Some(9), "{ended:?}");
         println!("killed at step {step}");
-        let leader = start(&dir.path().join("one"), 1, &network, BY_HAND, Timing::LAN, &tasks).await.unwrap();
-        until(&leader, |status| status.is_leader && status.applied == status.last_log).await;
+        let leader = start(
+            &dir.path().join("one"),
+            1,
+            &network,
+            BY_HAND,
+            Timing::LAN,
+            &tasks,
+        )
+        .await
+        .unwrap();
+        until(&leader, |status| {
+            status.is_leader && status.applied == status.last_log
+        })
+        .await;
         fill(&leader, 1).await;
         assert_eq!(leader.state().tasks(None, None, 999).unwrap().len(), 110);
         catch_up(dir.path(), &leader, &network, &tasks).await;

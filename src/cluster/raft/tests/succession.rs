@@ -3,7 +3,11 @@
 use super::{masters::Masters, *};
 
 /// No election timeout passes during a test.
-const PATIENT: Timing = Timing { heartbeat_ms: 100, election_min_ms: 300_000, election_max_ms: 600_000 };
+const PATIENT: Timing = Timing {
+    heartbeat_ms: 100,
+    election_min_ms: 300_000,
+    election_max_ms: 600_000,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_dead_leader_is_replaced_before_its_lease_is_over() {
@@ -54,7 +58,10 @@ async fn the_leadership_is_not_transferred_to_a_master_that_has_just_died() {
         () = writing => {}
     }
     let both = [node(2), node(3)];
-    tokio::time::timeout(PATIENCE, masters.raft(1).transfer_to_any(&both)).await.unwrap().unwrap();
+    tokio::time::timeout(PATIENCE, masters.raft(1).transfer_to_any(&both))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(masters.leader(&[1, 3]).await, 3);
     masters.end().await;
 }

@@ -7,16 +7,24 @@ use openraft::{
 use tempfile::TempDir;
 use tokio::sync::broadcast;
 
-use crate::cluster::raft::{log::LogStore, start::RaftFiles, state_machine::StateMachine, types::TypeConfig};
+use crate::cluster::raft::{
+    log::LogStore, start::RaftFiles, state_machine::StateMachine, types::TypeConfig,
+};
 
 struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
-        let RaftFiles { folder, wal: (wal, recovered), kv, .. } = super::disk_at(dir.path(), [0; 16]);
+        let RaftFiles {
+            folder,
+            wal: (wal, recovered),
+            kv,
+            ..
+        } = super::disk_at(dir.path(), [0; 16]);
         let log = LogStore::open(wal, recovered).await.unwrap();
-        let machine = StateMachine::open(kv, &folder.join("snapshots"), broadcast::channel(16).0).unwrap();
+        let machine =
+            StateMachine::open(kv, &folder.join("snapshots"), broadcast::channel(16).0).unwrap();
         Ok((dir, log, machine))
     }
 }

@@ -47,7 +47,10 @@ impl TestNetwork {
     }
 
     pub fn link(&self, me: PeerId) -> TestLink {
-        TestLink { network: self.clone(), me }
+        TestLink {
+            network: self.clone(),
+            me,
+        }
     }
 
     /// Partitions `side` from `others`; streams between them break.
@@ -62,7 +65,9 @@ impl TestNetwork {
         for a in from {
             inner.partitioned.extend(to.iter().map(|b| (*a, *b)));
         }
-        let Inner { partitioned, open, .. } = &mut *inner;
+        let Inner {
+            partitioned, open, ..
+        } = &mut *inner;
         open.retain(|(a, b, token)| {
             if partitioned.contains(&(*a, *b)) {
                 token.cancel();
@@ -107,7 +112,11 @@ pub(super) struct TestLink {
 }
 
 impl Link for TestLink {
-    fn open(&self, to: MasterInfo, kind: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>> {
+    fn open(
+        &self,
+        to: MasterInfo,
+        kind: StreamKind,
+    ) -> BoxFuture<'static, Result<BoxDuplex, String>> {
         let (network, me) = (self.network.clone(), self.me);
         Box::pin(async move {
             let token = CancellationToken::new();
@@ -120,14 +129,22 @@ impl Link for TestLink {
                 }
                 inner.snapshots += usize::from(kind == StreamKind::Snapshot);
                 inner.open.push((me, to.peer, token.clone()));
-                inner.listeners.get(&(to.peer, kind)).cloned().ok_or("no listener")?
+                inner
+                    .listeners
+                    .get(&(to.peer, kind))
+                    .cloned()
+                    .ok_or("no listener")?
             };
             let (near, mut a) = io::duplex(64 * 1024);
             let (mut b, far) = io::duplex(64 * 1024);
             let slow = network.inner().slow.contains(&to.peer);
             network.tasks.spawn("pump", async move {
                 let copy = async {
-                    if slow { copy_slowly(a, b).await } else { io::copy_bidirectional(&mut a, &mut b).await.map(drop) }
+                    if slow {
+                        copy_slowly(a, b).await
+                    } else {
+                        io::copy_bidirectional(&mut a, &mut b).await.map(drop)
+                    }
                 };
                 tokio::select! {
                     _ = copy => {}
@@ -135,7 +152,10 @@ impl Link for TestLink {
                 }
             });
             let stream: BoxDuplex = Box::new(far.compat());
-            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "the listener has closed")?;
+            listener
+                .send(InboundStream { peer: me, stream })
+                .await
+                .map_err(|_| "the listener has closed")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Entry, EntryId, Progress, index};
 use crate::base::{Cid, Kind, PeerId};
-use crate::cluster::state::{FORGET_BATCH, HOLDS_LEVEL, Overlay, ROWS_LEVEL, StateError, group::Pool, records::META};
+use crate::cluster::state::{
+    FORGET_BATCH, HOLDS_LEVEL, Overlay, ROWS_LEVEL, StateError, group::Pool, records::META,
+};
 use crate::dag::parts::Part;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,11 +17,18 @@ use crate::dag::parts::Part;
 pub enum Change {
     /// Adds entries. An existing one keeps the name and the labels that are not given; empty ones are removed. With a
     /// `pool`, they get its numbers of copies.
-    Put { entries: Vec<Entry>, pool: Option<Pool> },
+    Put {
+        entries: Vec<Entry>,
+        pool: Option<Pool>,
+    },
     /// Removes entries, with their owners' further pins of the same CIDs; unknown ones are no error.
     Remove(Vec<EntryId>),
     /// Removes an owner's pins of these CIDs, plain ones too: all, or those with this name.
-    Unpin { owner: String, cids: Vec<Cid>, name: Option<String> },
+    Unpin {
+        owner: String,
+        cids: Vec<Cid>,
+        name: Option<String>,
+    },
     /// Moves an owner's entry to another CID. The name chooses among several.
     Update {
         owner: String,
@@ -29,17 +38,35 @@ pub enum Change {
         name: Option<String>,
     },
     /// Moves the entry of a followed name, if it is still at `from`.
-    Follow { id: EntryId, from: Cid, to: Cid, record: Option<Bytes> },
+    Follow {
+        id: EntryId,
+        from: Cid,
+        to: Cid,
+        record: Option<Bytes>,
+    },
     /// Adds a pin request, in place of the owner's request with the key `replaces`.
-    Request { entry: Box<Entry>, replaces: Option<String>, max_pins: u64 },
+    Request {
+        entry: Box<Entry>,
+        replaces: Option<String>,
+        max_pins: u64,
+    },
     /// Ends the wait of an entry that is still at `cid`. A request fails unless it is complete and within its quota.
-    Settle { id: EntryId, cid: Cid, progress: Progress },
+    Settle {
+        id: EntryId,
+        cid: Cid,
+        progress: Progress,
+    },
     /// Removes some of the entries that have expired by the proposer's clock and by the log's.
     Expire { now_ms: u64 },
     /// Derives the numbers of copies of these roots again, after the cluster's settings have changed.
     Derive(Vec<Cid>),
     /// Keeps a held root in parts, unless it has some already. `hold` is added first, as by `Put`.
-    Spread { root: Cid, parts: Vec<Part>, source: Option<PeerId>, hold: Option<Box<(Entry, Option<Pool>)>> },
+    Spread {
+        root: Cid,
+        parts: Vec<Part>,
+        source: Option<PeerId>,
+        hold: Option<Box<(Entry, Option<Pool>)>>,
+    },
     /// Ends the whole copies of those of these spread roots whose newest record still has this log index.
     DropWhole(Vec<(Cid, u64)>),
 }
@@ -49,7 +76,9 @@ impl Change {
     pub fn level(&self) -> u32 {
         let has_new_fields = |entry: &Entry| entry.pool.is_some() || !entry.replaced.is_empty();
         match self {
-            Change::Unpin { .. } | Change::Derive(_) | Change::Update { name: Some(_), .. } => HOLDS_LEVEL,
+            Change::Unpin { .. } | Change::Derive(_) | Change::Update { name: Some(_), .. } => {
+                HOLDS_LEVEL
+            }
             Change::Spread { .. } | Change::DropWhole(_) => HOLDS_LEVEL,
             Change::Put { entries, .. } if entries.iter().any(has_new_fields) => HOLDS_LEVEL,
             Change::Request { entry, .. } if has_new_fields(entry) => HOLDS_LEVEL,
@@ -71,7 +100,11 @@ pub struct Writer<'v, 'o> {
 
 impl<'v, 'o> Writer<'v, 'o> {
     pub fn new(view: &'v mut Overlay<'o>, now_ms: u64) -> Self {
-        Writer { view, now_ms, released: BTreeSet::new() }
+        Writer {
+            view,
+            now_ms,
+            released: BTreeSet::new(),
+        }
     }
 
     pub(super) fn catalog(&self) -> Catalog<'_> {
@@ -81,8 +114,17 @@ impl<'v, 'o> Writer<'v, 'o> {
     pub fn apply(&mut self, change: &Change) -> Result<Verdict, StateError> {
         match change {
             Change::Put { entries, pool } => return self.put(entries, *pool),
-            Change::Update { owner, from, to, name } => return self.update(owner, *from, *to, name.as_deref()),
-            Change::Request { entry, replaces, max_pins } => {
+            Change::Update {
+                owner,
+                from,
+                to,
+                name,
+            } => return self.update(owner, *from, *to, name.as_deref()),
+            Change::Request {
+                entry,
+                replaces,
+                max_pins,
+            } => {
                 return self.request(entry, replaces.as_deref(), *max_pins);
             }
             Change::Remove(ids) => self.unpin(ids, None)?,
@@ -90,10 +132,18 @@ impl<'v, 'o> Writer<'v, 'o> {
                 let ids: Vec<EntryId> = cids.iter().map(|cid| EntryId::new(owner, cid)).collect();
                 self.unpin(&ids, name.as_deref())?;
             }
-            Change::Follow { id, from, to, record } => self.follow(id, *from, *to, record.clone())?,
+            Change::Follow {
+                id,
+                from,
+                to,
+                record,
+            } => self.follow(id, *from, *to, record.clone())?,
             Change::Settle { id, cid, progress } => self.settle(id, *cid, progress)?,
             Change::Expire { now_ms } => {
-                for id in self.catalog().expired(self.now_ms.min(*now_ms), FORGET_BATCH)? {
+                for id in self
+                    .catalog()
+                    .expired(self.now_ms.min(*now_ms), FORGET_BATCH)?
+                {
                     self.withdraw(&id)?;
                 }
             }
@@ -104,19 +154,29 @@ impl<'v, 'o> Writer<'v, 'o> {
 
     /// Adds an entry of an export as it is, unless its id is taken.
     pub fn import(&mut self, entry: &Entry) -> Result<(), StateError> {
-        if self.catalog().get(&entry.id)?.is_some() { Ok(()) } else { self.insert(entry) }
+        if self.catalog().get(&entry.id)?.is_some() {
+            Ok(())
+        } else {
+            self.insert(entry)
+        }
     }
 
     pub(super) fn insert(&mut self, entry: &Entry) -> Result<(), StateError> {
         self.remove(&entry.id)?;
-        index::rows(entry).into_iter().for_each(|(key, value)| self.view.put(META, key, value));
+        index::rows(entry)
+            .into_iter()
+            .for_each(|(key, value)| self.view.put(META, key, value));
         self.count_pools(entry, u64::saturating_add)?;
         self.account_for(entry, u64::saturating_add)
     }
 
     pub(super) fn remove(&mut self, id: &EntryId) -> Result<(), StateError> {
-        let Some(entry) = self.catalog().get(id)? else { return Ok(()) };
-        index::rows(&entry).into_iter().for_each(|(key, _)| self.view.delete(META, key));
+        let Some(entry) = self.catalog().get(id)? else {
+            return Ok(());
+        };
+        index::rows(&entry)
+            .into_iter()
+            .for_each(|(key, _)| self.view.delete(META, key));
         self.released.extend(entry.roots());
         self.count_pools(&entry, u64::saturating_sub)?;
         self.account_for(&entry, u64::saturating_sub)

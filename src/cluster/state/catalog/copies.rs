@@ -44,12 +44,19 @@ fn pool_prefix(root: &Cid, pool: Pool) -> Vec<u8> {
 fn root_and_pool_in(key: &[u8]) -> Option<(Cid, Pool)> {
     let (length, rest) = key.strip_prefix(BY_POOL)?.split_first_chunk()?;
     let (root, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
-    Some((cid::decode(root).ok()?, Pool::from_bytes(*rest.first_chunk()?)))
+    Some((
+        cid::decode(root).ok()?,
+        Pool::from_bytes(*rest.first_chunk()?),
+    ))
 }
 
 /// The roots that an entry keeps, with the pool that it asks for each.
 fn pools_of(entry: &Entry) -> impl Iterator<Item = (Cid, Pool)> {
-    let holds = entry.replaced.iter().chain([entry]).filter(|hold| !hold.is_request_in(RequestState::Failed));
+    let holds = entry
+        .replaced
+        .iter()
+        .chain([entry])
+        .filter(|hold| !hold.is_request_in(RequestState::Failed));
     holds.filter_map(|hold| Some((hold.cid, hold.pool?)))
 }
 
@@ -60,13 +67,21 @@ pub(super) fn index_prefixes(entry: &Entry) -> impl Iterator<Item = Vec<u8>> {
 impl Catalog<'_> {
     /// The numbers of copies in the cluster's settings.
     pub fn default_copies(self) -> Result<Copies, StateError> {
-        Ok(StateReader::new(self.0).row::<Settings>("")?.unwrap_or_default().copies())
+        Ok(StateReader::new(self.0)
+            .row::<Settings>("")?
+            .unwrap_or_default()
+            .copies())
     }
 
     /// The pools that holds ask for, beside the default one. Some have no record while a stronger hold lasts.
     pub fn pools(self) -> Result<BTreeSet<Pool>, StateError> {
-        let rows = self.0.range(META, POOL_COUNTS, Some(&index::end_of(POOL_COUNTS)), PAGE)?;
-        Ok(rows.iter().filter_map(|(key, _)| key.last_chunk().copied().map(Pool::from_bytes)).collect())
+        let rows = self
+            .0
+            .range(META, POOL_COUNTS, Some(&index::end_of(POOL_COUNTS)), PAGE)?;
+        Ok(rows
+            .iter()
+            .filter_map(|(key, _)| key.last_chunk().copied().map(Pool::from_bytes))
+            .collect())
     }
 
     /// The pools of a root's holds; none if they are all of feature level 5.
@@ -85,21 +100,41 @@ impl Catalog<'_> {
     }
 
     /// The pool of a root's strongest hold, unless its newest record is there already.
-    pub(super) fn pool_to_move_to(self, root: &Cid, settings: Copies) -> Result<Option<Pool>, StateError> {
-        let wanted = self.pools_of_root(root)?.into_iter().max_by_key(|pool| strength(*pool, settings));
-        let current = StateReader::new(self.0).records_of(root)?.pop().map(|(id, _)| Group::of(&id).pool);
+    pub(super) fn pool_to_move_to(
+        self,
+        root: &Cid,
+        settings: Copies,
+    ) -> Result<Option<Pool>, StateError> {
+        let wanted = self
+            .pools_of_root(root)?
+            .into_iter()
+            .max_by_key(|pool| strength(*pool, settings));
+        let current = StateReader::new(self.0)
+            .records_of(root)?
+            .pop()
+            .map(|(id, _)| Group::of(&id).pool);
         Ok(wanted.filter(|_| wanted != current))
     }
 
     /// One page of the search for roots whose strongest hold has changed with the settings. It advances `cursor`,
     /// which starts empty, and returns `None` at the end.
     pub fn misplaced_roots(self, cursor: &mut Vec<u8>) -> Result<Option<Vec<Cid>>, StateError> {
-        let rows = self.0.range(META, BY_POOL.max(cursor.as_slice()), Some(&index::end_of(BY_POOL)), PAGE)?;
-        let Some((last, _)) = rows.last() else { return Ok(None) };
+        let rows = self.0.range(
+            META,
+            BY_POOL.max(cursor.as_slice()),
+            Some(&index::end_of(BY_POOL)),
+            PAGE,
+        )?;
+        let Some((last, _)) = rows.last() else {
+            return Ok(None);
+        };
         *cursor = next_key(last);
 
         let holds = rows.iter().filter_map(|(key, _)| root_and_pool_in(key));
-        let roots: BTreeSet<Cid> = holds.filter(|(_, pool)| !pool.is_default()).map(|(root, _)| root).collect();
+        let roots: BTreeSet<Cid> = holds
+            .filter(|(_, pool)| !pool.is_default())
+            .map(|(root, _)| root)
+            .collect();
 
         let settings = self.default_copies()?;
         let mut misplaced = Vec::new();
@@ -119,7 +154,12 @@ impl Writer<'_, '_> {
             return Ok(());
         }
 
-        for mut entry in self.catalog().keeping(root, usize::MAX)?.into_iter().map(Entry::upgraded) {
+        for mut entry in self
+            .catalog()
+            .keeping(root, usize::MAX)?
+            .into_iter()
+            .map(Entry::upgraded)
+        {
             for old in entry.replaced.iter_mut().filter(|old| old.cid == *root) {
                 old.pool = Some(pool);
             }
@@ -132,7 +172,11 @@ impl Writer<'_, '_> {
     }
 
     /// Adds an entry to the counts of its pools, or subtracts it.
-    pub(super) fn count_pools(&mut self, entry: &Entry, operation: fn(u64, u64) -> u64) -> Result<(), StateError> {
+    pub(super) fn count_pools(
+        &mut self,
+        entry: &Entry,
+        operation: fn(u64, u64) -> u64,
+    ) -> Result<(), StateError> {
         for (_, pool) in pools_of(entry).filter(|(_, pool)| !pool.is_default()) {
             let key = [POOL_COUNTS, &pool.to_bytes()].concat();
             match operation(get(self.view, META, &key)?.unwrap_or(0), 1) {

@@ -35,7 +35,10 @@ pub struct EntryId {
 
 impl EntryId {
     pub fn new(owner: &str, key: impl ToString) -> EntryId {
-        EntryId { owner: owner.into(), key: key.to_string() }
+        EntryId {
+            owner: owner.into(),
+            key: key.to_string(),
+        }
     }
 }
 
@@ -87,7 +90,9 @@ impl Entry {
     }
 
     pub fn is_request_in(&self, state: RequestState) -> bool {
-        self.request.as_ref().is_some_and(|request| request.state == state)
+        self.request
+            .as_ref()
+            .is_some_and(|request| request.state == state)
     }
 
     /// Whether it waits for the copies of its root.
@@ -101,23 +106,32 @@ impl Entry {
 
     /// The roots that it keeps until its own is copied, the oldest first.
     pub fn replaced_roots(&self) -> impl Iterator<Item = Cid> {
-        self.previous.into_iter().chain(self.replaced.iter().map(|old| old.cid))
+        self.previous
+            .into_iter()
+            .chain(self.replaced.iter().map(|old| old.cid))
     }
 
     /// The roots that it keeps, the older first.
     pub(super) fn roots(&self) -> impl Iterator<Item = Cid> {
-        self.replaced_roots().chain([self.cid]).filter(|_| !self.is_request_in(RequestState::Failed))
+        self.replaced_roots()
+            .chain([self.cid])
+            .filter(|_| !self.is_request_in(RequestState::Failed))
     }
 
     /// Says which limit it is over.
     pub fn check(&self) -> Result<(), String> {
         let (EntryId { owner, key }, name) = (&self.id, self.name.as_deref().unwrap_or_default());
-        let sizes = self.labels.iter().map(|(label, value)| label.len() + value.len());
+        let sizes = self
+            .labels
+            .iter()
+            .map(|(label, value)| label.len() + value.len());
         let labels = self.labels.iter().flat_map(|(label, value)| [label, value]);
         if name.chars().count() > MAX_NAME {
             Err(format!("a pin's name has at most {MAX_NAME} characters"))
         } else if owner.len() > MAX_NAME || key.len() > MAX_KEY_BYTES {
-            Err(format!("a pin's owner has at most {MAX_NAME} bytes, and a followed path {MAX_KEY_BYTES}"))
+            Err(format!(
+                "a pin's owner has at most {MAX_NAME} bytes, and a followed path {MAX_KEY_BYTES}"
+            ))
         } else if sizes.len() > MAX_LABELS
             || sizes.clone().max() > Some(MAX_LABEL_BYTES)
             || sizes.sum::<usize>() > MAX_LABELS_BYTES
@@ -125,7 +139,8 @@ impl Entry {
             Err(format!(
                 "a pin has at most {MAX_LABELS} labels, of {MAX_LABEL_BYTES} bytes each and {MAX_LABELS_BYTES} in all"
             ))
-        } else if name.contains('\0') || labels.chain([owner, key]).any(|text| text.contains('\0')) {
+        } else if name.contains('\0') || labels.chain([owner, key]).any(|text| text.contains('\0'))
+        {
             Err("a pin's name, labels and owner cannot contain the character NUL".into())
         } else {
             Ok(())

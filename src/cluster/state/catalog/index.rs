@@ -23,8 +23,13 @@ pub(super) fn key(prefix: &[u8], id: &EntryId) -> Vec<u8> {
 }
 
 pub(super) fn id_in(key: &[u8]) -> EntryId {
-    let mut parts = key.rsplit(|byte| *byte == 0).map(|part| String::from_utf8_lossy(part).into_owned());
-    EntryId { key: parts.next().unwrap_or_default(), owner: parts.next().unwrap_or_default() }
+    let mut parts = key
+        .rsplit(|byte| *byte == 0)
+        .map(|part| String::from_utf8_lossy(part).into_owned());
+    EntryId {
+        key: parts.next().unwrap_or_default(),
+        owner: parts.next().unwrap_or_default(),
+    }
 }
 
 pub(super) fn label_prefix(label: &str, value: &str) -> Vec<u8> {
@@ -47,13 +52,28 @@ pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
 /// The row of an entry, and its rows in the indexes.
 pub(super) fn rows(entry: &Entry) -> Vec<Row> {
     let mut prefixes = Vec::from_iter(entry.roots().map(|root| root_prefix(&root)));
-    prefixes.extend(entry.name.iter().map(|name| [BY_NAME, name.as_bytes()].concat()));
-    prefixes.extend(entry.labels.iter().map(|(label, value)| label_prefix(label, value)));
+    prefixes.extend(
+        entry
+            .name
+            .iter()
+            .map(|name| [BY_NAME, name.as_bytes()].concat()),
+    );
+    prefixes.extend(
+        entry
+            .labels
+            .iter()
+            .map(|(label, value)| label_prefix(label, value)),
+    );
     prefixes.extend(entry.expires_ms.map(expiry_prefix));
     prefixes.extend(entry.is_pending().then(|| PENDING.to_vec()));
     prefixes.extend(copies::index_prefixes(entry));
-    let indexed = prefixes.iter().map(|prefix| (key(prefix, &entry.id), Vec::new()));
-    indexed.chain(requests::index_row(entry)).chain([(key(ENTRIES, &entry.id), records::encode(entry))]).collect()
+    let indexed = prefixes
+        .iter()
+        .map(|prefix| (key(prefix, &entry.id), Vec::new()));
+    indexed
+        .chain(requests::index_row(entry))
+        .chain([(key(ENTRIES, &entry.id), records::encode(entry))])
+        .collect()
 }
 
 /// Reads a catalog. Two reads may see different versions of it.
@@ -77,10 +97,19 @@ impl Catalog<'_> {
     }
 
     /// At most `limit` entries of all owners that follow `after`; none only at the end.
-    pub fn entries_after(self, after: Option<&EntryId>, limit: usize) -> Result<Vec<Entry>, StateError> {
-        let from = after.map_or_else(|| ENTRIES.to_vec(), |id| [key(ENTRIES, id), vec![0]].concat());
+    pub fn entries_after(
+        self,
+        after: Option<&EntryId>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, StateError> {
+        let from = after.map_or_else(
+            || ENTRIES.to_vec(),
+            |id| [key(ENTRIES, id), vec![0]].concat(),
+        );
         let rows = self.0.range(META, &from, Some(&end_of(ENTRIES)), limit)?;
-        rows.iter().map(|(_, value)| records::decode(META, value)).collect()
+        rows.iter()
+            .map(|(_, value)| records::decode(META, value))
+            .collect()
     }
 
     pub fn owned_by(self, owner: &str, limit: usize) -> Result<Vec<EntryId>, StateError> {
@@ -89,7 +118,10 @@ impl Catalog<'_> {
 
     /// The entries that keep a root, the user's first.
     pub fn keeping(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
-        self.under(&root_prefix(root), limit)?.iter().filter_map(|id| self.get(id).transpose()).collect()
+        self.under(&root_prefix(root), limit)?
+            .iter()
+            .filter_map(|id| self.get(id).transpose())
+            .collect()
     }
 
     /// As [`Catalog::keeping`], with the entries of jobs and of parts last: a pinned root may have any number of those.
@@ -99,14 +131,25 @@ impl Catalog<'_> {
             let owner = Owner::parse(&id.owner);
             (owner.whole().is_some(), owner.is_job())
         });
-        ids.iter().take(limit).filter_map(|id| self.get(id).transpose()).collect()
+        ids.iter()
+            .take(limit)
+            .filter_map(|id| self.get(id).transpose())
+            .collect()
     }
 
     /// The owners of a pinned root, each once. A root without entries is a user's plain pin.
     pub fn owners_of(self, root: &Cid) -> Result<Vec<String>, StateError> {
-        let mut owners: Vec<_> = self.under(&root_prefix(root), usize::MAX)?.into_iter().map(|id| id.owner).collect();
+        let mut owners: Vec<_> = self
+            .under(&root_prefix(root), usize::MAX)?
+            .into_iter()
+            .map(|id| id.owner)
+            .collect();
         owners.dedup();
-        Ok(if owners.is_empty() { vec![USER.into()] } else { owners })
+        Ok(if owners.is_empty() {
+            vec![USER.into()]
+        } else {
+            owners
+        })
     }
 
     pub fn keeps(self, root: &Cid) -> Result<bool, StateError> {
@@ -127,6 +170,11 @@ impl Catalog<'_> {
     }
 
     fn between(self, from: &[u8], end: &[u8], limit: usize) -> Result<Vec<EntryId>, StateError> {
-        Ok(self.0.range(META, from, Some(end), limit)?.iter().map(|(key, _)| id_in(key)).collect())
+        Ok(self
+            .0
+            .range(META, from, Some(end), limit)?
+            .iter()
+            .map(|(key, _)| id_in(key))
+            .collect())
     }
 }

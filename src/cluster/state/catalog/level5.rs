@@ -5,12 +5,14 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Catalog, Change, Entry, EntryId, FOLLOWED, RequestState, USER, Writer, change::Verdict, records::is_catalogued,
+    Catalog, Change, Entry, EntryId, FOLLOWED, RequestState, USER, Writer, change::Verdict,
+    records::is_catalogued,
 };
 use crate::base::{Cid, Kind};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
-    FORGET_BATCH, MAX_PINS, PinChange, Reply, StateError, apply::EntryContext, group::Group, reader::get, records::PINS,
+    FORGET_BATCH, MAX_PINS, PinChange, Reply, StateError, apply::EntryContext, group::Group,
+    reader::get, records::PINS,
 };
 
 impl Entry {
@@ -24,8 +26,14 @@ impl Entry {
 
     /// Turns the `previous` root into a replaced hold.
     pub fn upgraded(mut self) -> Entry {
-        let Some(cid) = self.previous.take() else { return self };
-        let mut old = Entry { cid, pool: None, ..self.clone() };
+        let Some(cid) = self.previous.take() else {
+            return self;
+        };
+        let mut old = Entry {
+            cid,
+            pool: None,
+            ..self.clone()
+        };
 
         if let Some(request) = &mut old.request {
             // Level 5 has kept neither its id nor whether it was complete.
@@ -50,29 +58,59 @@ impl Writer<'_, '_> {
     fn apply_at_level_5(&mut self, change: &Change) -> Result<Verdict, StateError> {
         match change {
             Change::Put { entries, .. } => return self.put_at_level_5(entries),
-            Change::Update { owner, from, to, .. } => return self.update_at_level_5(owner, *from, *to),
-            Change::Request { entry, replaces, max_pins } => {
+            Change::Update {
+                owner, from, to, ..
+            } => return self.update_at_level_5(owner, *from, *to),
+            Change::Request {
+                entry,
+                replaces,
+                max_pins,
+            } => {
                 return self.insert_request(entry, replaces.as_deref(), *max_pins, Entry::succeed);
             }
             Change::Remove(ids) => ids.iter().try_for_each(|id| self.remove(id))?,
-            Change::Follow { id, from, to, record } => {
+            Change::Follow {
+                id,
+                from,
+                to,
+                record,
+            } => {
                 if let Some(old) = self.catalog().get(id)?.filter(|old| old.cid == *from) {
-                    let mut new = Entry { cid: *to, record: record.clone(), ..old.clone() };
+                    let mut new = Entry {
+                        cid: *to,
+                        record: record.clone(),
+                        ..old.clone()
+                    };
                     new.succeed(&old);
                     self.insert(&new)?;
                 }
             }
             Change::Settle { id, cid, progress } => {
-                if let Some(old) = self.catalog().get(id)?.filter(|old| old.cid == *cid && old.is_pending()) {
+                if let Some(old) = self
+                    .catalog()
+                    .get(id)?
+                    .filter(|old| old.cid == *cid && old.is_pending())
+                {
                     let allowance = self.catalog().allowance(&old)?;
-                    let request = old.request.map(|request| request.settled(progress, allowance));
-                    self.insert(&Entry { previous: None, request, ..old })?;
+                    let request = old
+                        .request
+                        .map(|request| request.settled(progress, allowance));
+                    self.insert(&Entry {
+                        previous: None,
+                        request,
+                        ..old
+                    })?;
                 }
             }
             // Refused below their feature level.
-            Change::Unpin { .. } | Change::Derive(_) | Change::Spread { .. } | Change::DropWhole(_) => {}
+            Change::Unpin { .. }
+            | Change::Derive(_)
+            | Change::Spread { .. }
+            | Change::DropWhole(_) => {}
             Change::Expire { now_ms } => {
-                let expired = self.catalog().expired(self.now_ms.min(*now_ms), FORGET_BATCH)?;
+                let expired = self
+                    .catalog()
+                    .expired(self.now_ms.min(*now_ms), FORGET_BATCH)?;
                 expired.iter().try_for_each(|id| self.remove(id))?;
             }
         }
@@ -80,19 +118,28 @@ impl Writer<'_, '_> {
     }
 
     fn put_at_level_5(&mut self, entries: &[Entry]) -> Result<Verdict, StateError> {
-        let entries =
-            entries.iter().map(|entry| self.merged_at_level_5(entry.clone())).collect::<Result<Vec<_>, _>>()?;
+        let entries = entries
+            .iter()
+            .map(|entry| self.merged_at_level_5(entry.clone()))
+            .collect::<Result<Vec<_>, _>>()?;
         if let Err(why) = entries.iter().try_for_each(Entry::check) {
             return Ok(Err((Kind::Invalid, why)));
         }
-        entries.iter().try_for_each(|entry| self.insert(entry)).map(Ok)
+        entries
+            .iter()
+            .try_for_each(|entry| self.insert(entry))
+            .map(Ok)
     }
 
     fn merged_at_level_5(&self, mut new: Entry) -> Result<Entry, StateError> {
         (new.created_ms, new.previous) = (self.now_ms, None);
         if let Some(old) = self.catalog().get(&new.id)? {
             new.succeed(&old);
-            (new.created_ms, new.name, new.record) = (old.created_ms, new.name.or(old.name), new.record.or(old.record));
+            (new.created_ms, new.name, new.record) = (
+                old.created_ms,
+                new.name.or(old.name),
+                new.record.or(old.record),
+            );
             new.labels = old.labels.into_iter().chain(new.labels).collect();
         }
         new.name.take_if(|name| name.is_empty());
@@ -100,19 +147,36 @@ impl Writer<'_, '_> {
         Ok(new)
     }
 
-    fn update_at_level_5(&mut self, owner: &str, from: Cid, to: Cid) -> Result<Verdict, StateError> {
+    fn update_at_level_5(
+        &mut self,
+        owner: &str,
+        from: Cid,
+        to: Cid,
+    ) -> Result<Verdict, StateError> {
         let Some(old) = self.catalog().get(&EntryId::new(owner, from))? else {
-            let why = format!("the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins");
+            let why = format!(
+                "the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins"
+            );
             return Ok(Err((Kind::NotFound, why)));
         };
-        let mut new = Entry { id: EntryId::new(owner, to), cid: to, ..old.clone() };
+        let mut new = Entry {
+            id: EntryId::new(owner, to),
+            cid: to,
+            ..old.clone()
+        };
         if let Some(existing) = self.catalog().get(&new.id)?.filter(|_| from != to) {
-            if existing.name.is_some() || !existing.labels.is_empty() || existing.previous.is_some() {
-                let why = format!("{to} has a pin of its own, which this would overwrite; remove one of the two pins");
+            if existing.name.is_some() || !existing.labels.is_empty() || existing.previous.is_some()
+            {
+                let why = format!(
+                    "{to} has a pin of its own, which this would overwrite; remove one of the two pins"
+                );
                 return Ok(Err((Kind::Conflict, why)));
             }
             // An update shortens the life of no pin.
-            new.expires_ms = new.expires_ms.zip(existing.expires_ms).map(|(one, other)| one.max(other));
+            new.expires_ms = new
+                .expires_ms
+                .zip(existing.expires_ms)
+                .map(|(one, other)| one.max(other));
         }
         new.succeed(&old);
         self.remove(&old.id)?;
@@ -121,18 +185,35 @@ impl Writer<'_, '_> {
 }
 
 impl EntryContext<'_, '_> {
-    pub(super) fn change_catalog_at_level_5(&mut self, change: &Change) -> Result<Reply, StateError> {
+    pub(super) fn change_catalog_at_level_5(
+        &mut self,
+        change: &Change,
+    ) -> Result<Reply, StateError> {
         let (roots, pool, from): (BTreeSet<Cid>, _, _) = match change {
-            Change::Put { entries, pool } => (entries.iter().map(|entry| entry.cid).collect(), *pool, None),
-            Change::Update { from, to, .. } | Change::Follow { from, to, .. } => ([*to].into(), None, Some(from)),
+            Change::Put { entries, pool } => {
+                (entries.iter().map(|entry| entry.cid).collect(), *pool, None)
+            }
+            Change::Update { from, to, .. } | Change::Follow { from, to, .. } => {
+                ([*to].into(), None, Some(from))
+            }
             Change::Request { entry, .. } => ([entry.cid].into(), None, None),
             _ => Default::default(),
         };
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
-            return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("the cluster has room for {MAX_PINS} pins"),
+            ));
         }
-        let inherited = from.map(|from| self.adopt(from)).transpose()?.flatten().map(|id| Group::of(&id).pool);
-        let newest = roots.iter().map(|root| self.adopt(root)).collect::<Result<Vec<_>, _>>()?;
+        let inherited = from
+            .map(|from| self.adopt(from))
+            .transpose()?
+            .flatten()
+            .map(|id| Group::of(&id).pool);
+        let newest = roots
+            .iter()
+            .map(|root| self.adopt(root))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         if let Err((kind, message)) = writer.apply_at_level_5(change)? {
             return Ok(Reply::refused(kind, message));
@@ -142,11 +223,25 @@ impl EntryContext<'_, '_> {
         for (cid, newest) in roots.into_iter().zip(newest) {
             let id = pool.unwrap_or_default().pin_id(&cid);
             // Inherited numbers do not replace those that a CID was given.
-            let moves =
-                |newest| pool.is_some() && newest != id && (from.is_none() || Group::of(&newest).pool.is_default());
-            if newest.is_none_or(moves) && (matches!(change, Change::Put { .. }) || Catalog(self.view).keeps(&cid)?) {
+            let moves = |newest| {
+                pool.is_some()
+                    && newest != id
+                    && (from.is_none() || Group::of(&newest).pool.is_default())
+            };
+            if newest.is_none_or(moves)
+                && (matches!(change, Change::Put { .. }) || Catalog(self.view).keeps(&cid)?)
+            {
                 let (index, time_ms) = (self.index, self.meta.time_ms);
-                self.put_pin(id, PinRecord { cid, holders: Vec::new(), task: None, index, time_ms })?;
+                self.put_pin(
+                    id,
+                    PinRecord {
+                        cid,
+                        holders: Vec::new(),
+                        task: None,
+                        index,
+                        time_ms,
+                    },
+                )?;
             }
         }
         self.release(released)?;
@@ -159,16 +254,22 @@ impl EntryContext<'_, '_> {
         &mut self,
         changes: &[PinChange],
     ) -> Result<BTreeSet<Cid>, StateError> {
-        let (mut writer, mut added, mut removed) = (Writer::new(self.view, self.meta.time_ms), Vec::new(), Vec::new());
+        let (mut writer, mut added, mut removed) = (
+            Writer::new(self.view, self.meta.time_ms),
+            Vec::new(),
+            Vec::new(),
+        );
         if writer.catalog().first(1)?.is_empty() {
             return Ok(BTreeSet::new());
         }
         for change in changes {
             let (id, cid, list) = match change {
                 PinChange::Put { id, cid, .. } => (id, Some(*cid), &mut added),
-                PinChange::Remove { id } => {
-                    (id, get(writer.view, PINS, &id.0)?.map(|pin: PinRecord| pin.cid), &mut removed)
-                }
+                PinChange::Remove { id } => (
+                    id,
+                    get(writer.view, PINS, &id.0)?.map(|pin: PinRecord| pin.cid),
+                    &mut removed,
+                ),
                 PinChange::Holders { .. } => continue,
             };
             if let Some(cid) = cid
@@ -178,7 +279,9 @@ impl EntryContext<'_, '_> {
                 list.push(cid);
             }
         }
-        removed.iter().try_for_each(|cid| writer.remove(&EntryId::new(USER, cid)))?;
+        removed
+            .iter()
+            .try_for_each(|cid| writer.remove(&EntryId::new(USER, cid)))?;
         for cid in added {
             writer.insert(&writer.merged_at_level_5(Entry::new(USER, cid))?)?;
         }

@@ -39,7 +39,10 @@ impl Owner {
         if let Some(token) = text.strip_prefix(REQUESTS) {
             return Owner::Requests(token.into());
         }
-        if let Some(whole) = text.strip_prefix(PART_OF).and_then(|text| cid::parse(text).ok()) {
+        if let Some(whole) = text
+            .strip_prefix(PART_OF)
+            .and_then(|text| cid::parse(text).ok())
+        {
             return Owner::PartOf(whole);
         }
         if let Some(job) = text.strip_prefix(JOBS).and_then(Owner::parse_job) {
@@ -73,13 +76,22 @@ impl Owner {
     /// Users may choose owners such as `job:nightly`, so only the form of a job's id counts.
     fn parse_job(text: &str) -> Option<Owner> {
         let (id, rest) = text.split_at_checked(JOB_ID_LENGTH)?;
-        if !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) {
+        if !id
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7'))
+        {
             return None;
         }
 
         match rest.strip_prefix(CHECKPOINT) {
-            Some("0") => Some(Owner::Checkpoint { job: id.into(), slot: 0 }),
-            Some("1") => Some(Owner::Checkpoint { job: id.into(), slot: 1 }),
+            Some("0") => Some(Owner::Checkpoint {
+                job: id.into(),
+                slot: 0,
+            }),
+            Some("1") => Some(Owner::Checkpoint {
+                job: id.into(),
+                slot: 1,
+            }),
             _ => rest.is_empty().then(|| Owner::Job(id.into())),
         }
     }

@@ -27,7 +27,10 @@ impl Entry {
     /// The id that it has as a further pin of its CID.
     pub(super) fn further_id(&self) -> EntryId {
         let hash = Sha256::digest(self.name());
-        EntryId::new(&self.id.owner, format!("{}/{}", self.cid, HEXLOWER.encode(&hash[..16])))
+        EntryId::new(
+            &self.id.owner,
+            format!("{}/{}", self.cid, HEXLOWER.encode(&hash[..16])),
+        )
     }
 
     /// Whether adding this entry would weaken `old`, a pin with another name.
@@ -37,7 +40,9 @@ impl Entry {
         // An add without a name may give numbers to a pin that has none of its own.
         let current = old.pool.unwrap_or_default();
         let lowers_copies = (self.name.is_some() || !current.is_default())
-            && pool.is_some_and(|pool| !pool.is_default() && copies::is_weaker(pool, current, settings));
+            && pool.is_some_and(|pool| {
+                !pool.is_default() && copies::is_weaker(pool, current, settings)
+            });
 
         self.name() != old.name() && (ends_sooner || lowers_copies)
     }
@@ -46,7 +51,11 @@ impl Entry {
     fn pool_after_adding(&self, asked: Option<Pool>, settings: Copies) -> Pool {
         let current = self.pool.unwrap_or_default();
         match asked {
-            Some(asked) if asked.is_default() && self.name.is_some() && copies::is_weaker(asked, current, settings) => {
+            Some(asked)
+                if asked.is_default()
+                    && self.name.is_some()
+                    && copies::is_weaker(asked, current, settings) =>
+            {
                 current
             }
             Some(asked) => asked,
@@ -74,7 +83,11 @@ impl Catalog<'_> {
 }
 
 impl Writer<'_, '_> {
-    pub(super) fn put(&mut self, entries: &[Entry], pool: Option<Pool>) -> Result<Verdict, StateError> {
+    pub(super) fn put(
+        &mut self,
+        entries: &[Entry],
+        pool: Option<Pool>,
+    ) -> Result<Verdict, StateError> {
         let settings = self.catalog().default_copies()?;
 
         // Each entry has to see the earlier ones, and a refusal has to leave nothing, so they go into a draft first.
@@ -106,7 +119,12 @@ impl Writer<'_, '_> {
     }
 
     /// The hold that results from adding `entry`: a new one, or the changed one that the entry addresses.
-    pub(super) fn merged(&self, entry: &Entry, pool: Option<Pool>, settings: Copies) -> Result<Entry, StateError> {
+    pub(super) fn merged(
+        &self,
+        entry: &Entry,
+        pool: Option<Pool>,
+        settings: Copies,
+    ) -> Result<Entry, StateError> {
         let mut new = Entry {
             created_ms: self.now_ms,
             pool: Some(pool.unwrap_or_default()),
@@ -118,7 +136,11 @@ impl Writer<'_, '_> {
         let further_id = entry.further_id();
         let first = self.catalog().get(&entry.id)?;
         let further = self.catalog().get(&further_id)?;
-        let old = if further.is_some() || first.as_ref().is_some_and(|first| entry.weakens(first, pool, settings)) {
+        let old = if further.is_some()
+            || first
+                .as_ref()
+                .is_some_and(|first| entry.weakens(first, pool, settings))
+        {
             new.id = further_id;
             further
         } else {

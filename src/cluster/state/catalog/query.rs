@@ -21,12 +21,18 @@ pub struct Filter {
 }
 
 fn fits(pattern: &str, text: Option<&String>) -> bool {
-    text.is_some_and(|text| pattern.strip_suffix('*').map_or(text == pattern, |start| text.starts_with(start)))
+    text.is_some_and(|text| {
+        pattern
+            .strip_suffix('*')
+            .map_or(text == pattern, |start| text.starts_with(start))
+    })
 }
 
 /// What the texts that fit a pattern begin with in a key.
 fn start_of(pattern: &str) -> String {
-    pattern.strip_suffix('*').map_or_else(|| format!("{pattern}\0"), str::to_owned)
+    pattern
+        .strip_suffix('*')
+        .map_or_else(|| format!("{pattern}\0"), str::to_owned)
 }
 
 impl Filter {
@@ -36,18 +42,36 @@ impl Filter {
             return false;
         }
 
-        self.name.as_ref().is_none_or(|name| fits(name, entry.name.as_ref()))
-            && self.owner.as_ref().is_none_or(|owner| fits(owner, Some(&entry.id.owner)))
-            && self.labels.iter().all(|(label, value)| fits(value, entry.labels.get(label)))
-            && self.expires_before_ms.is_none_or(|before| entry.expires_ms.is_some_and(|at| at < before))
+        self.name
+            .as_ref()
+            .is_none_or(|name| fits(name, entry.name.as_ref()))
+            && self
+                .owner
+                .as_ref()
+                .is_none_or(|owner| fits(owner, Some(&entry.id.owner)))
+            && self
+                .labels
+                .iter()
+                .all(|(label, value)| fits(value, entry.labels.get(label)))
+            && self
+                .expires_before_ms
+                .is_none_or(|before| entry.expires_ms.is_some_and(|at| at < before))
     }
 
     fn range(&self) -> (Vec<u8>, Vec<u8>) {
-        let prefix = match (&self.name, self.labels.first_key_value(), self.expires_before_ms) {
+        let prefix = match (
+            &self.name,
+            self.labels.first_key_value(),
+            self.expires_before_ms,
+        ) {
             (Some(name), ..) => [BY_NAME, start_of(name).as_bytes()].concat(),
             (_, Some((label, value)), _) => index::label_prefix(label, &start_of(value)),
             (.., Some(before)) => return (BY_EXPIRY.to_vec(), index::expiry_prefix(before)),
-            _ => [ENTRIES, start_of(self.owner.as_deref().unwrap_or("*")).as_bytes()].join(&0),
+            _ => [
+                ENTRIES,
+                start_of(self.owner.as_deref().unwrap_or("*")).as_bytes(),
+            ]
+            .join(&0),
         };
         (prefix.clone(), index::end_of(&prefix))
     }
@@ -68,13 +92,17 @@ impl Catalog<'_> {
         while from < end {
             let rows = self.0.range(META, &from, Some(&end), batch)?;
             for (at, (key, _)) in rows.iter().enumerate() {
-                let entry = self.get(&index::id_in(key))?.filter(|entry| filter.matches(entry));
+                let entry = self
+                    .get(&index::id_in(key))?
+                    .filter(|entry| filter.matches(entry));
                 scanned += 1;
                 if !entry.is_none_or(&mut *take) || scanned == MAX_SCANNED {
                     return Ok((at + 1 < rows.len() || rows.len() == batch).then(|| key.clone()));
                 }
             }
-            let Some((last, _)) = rows.get(batch - 1) else { break };
+            let Some((last, _)) = rows.get(batch - 1) else {
+                break;
+            };
             from = next_key(last);
         }
         Ok(None)

@@ -17,7 +17,11 @@ impl<R: StateRead> StateReader<R> {
     /// The cluster's pins of a CID, the newest last; results of tasks are not among them.
     pub(crate) fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let mut pins = Vec::new();
-        for id in self.pin_ids_of(cid)?.into_iter().filter(|id| is_catalogued(id, cid)) {
+        for id in self
+            .pin_ids_of(cid)?
+            .into_iter()
+            .filter(|id| is_catalogued(id, cid))
+        {
             pins.extend(self.pin(&id)?.map(|pin| (id, pin)));
         }
         pins.sort_by_key(|(_, pin)| pin.index);
@@ -43,23 +47,35 @@ fn added_roots(change: &Change) -> BTreeSet<Cid> {
 impl Entry {
     /// The entry that a record without any stands for.
     pub fn plain(pin: &PinRecord) -> Entry {
-        Entry { created_ms: pin.time_ms, ..Entry::new(USER, pin.cid) }
+        Entry {
+            created_ms: pin.time_ms,
+            ..Entry::new(USER, pin.cid)
+        }
     }
 }
 
 impl EntryContext<'_, '_> {
-    pub(in crate::cluster::state) fn change_catalog(&mut self, change: &Change) -> Result<Reply, StateError> {
+    pub(in crate::cluster::state) fn change_catalog(
+        &mut self,
+        change: &Change,
+    ) -> Result<Reply, StateError> {
         if self.level < HOLDS_LEVEL {
             return self.change_catalog_at_level_5(change);
         }
 
         if let Some(whole) = spread::touched_whole(change) {
-            let why = format!("the parts of {whole} follow its pins; change or remove those instead");
+            let why =
+                format!("the parts of {whole} follow its pins; change or remove those instead");
             return Ok(Reply::refused(Kind::Invalid, why));
         }
 
         let reply = match change {
-            Change::Spread { root, parts, source, hold } => self.spread(*root, parts, *source, hold.as_deref())?,
+            Change::Spread {
+                root,
+                parts,
+                source,
+                hold,
+            } => self.spread(*root, parts, *source, hold.as_deref())?,
             Change::DropWhole(roots) => self.drop_whole(roots)?,
             _ => self.change_holds(change)?,
         };
@@ -71,14 +87,18 @@ impl EntryContext<'_, '_> {
     pub(super) fn change_holds(&mut self, change: &Change) -> Result<Reply, StateError> {
         let mut roots = added_roots(change);
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
-            return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("the cluster has room for {MAX_PINS} pins"),
+            ));
         }
 
         // The change has to see every hold of its roots as an entry with numbers of copies.
         roots.extend(self.other_roots(change)?);
         for root in &roots {
             if let Some(newest) = self.adopt(root)? {
-                Writer::new(self.view, self.meta.time_ms).assign_pool(root, Group::of(&newest).pool)?;
+                Writer::new(self.view, self.meta.time_ms)
+                    .assign_pool(root, Group::of(&newest).pool)?;
             }
         }
 
@@ -116,13 +136,25 @@ impl EntryContext<'_, '_> {
 
     /// Makes the record in `pool` the root's newest. Older ones go when it has its copies.
     fn put_record(&mut self, cid: Cid, pool: Pool) -> Result<(), StateError> {
-        let record = PinRecord { cid, holders: Vec::new(), task: None, index: self.index, time_ms: self.meta.time_ms };
+        let record = PinRecord {
+            cid,
+            holders: Vec::new(),
+            task: None,
+            index: self.index,
+            time_ms: self.meta.time_ms,
+        };
         let id = pool.pin_id(&cid);
 
         // Records are ordered by their log index, and several changes can share one log entry.
         for (other_id, other) in self.records_of(&cid)? {
             if other_id != id && other.index == self.index {
-                self.put_pin(other_id, PinRecord { index: self.index - 1, ..other })?;
+                self.put_pin(
+                    other_id,
+                    PinRecord {
+                        index: self.index - 1,
+                        ..other
+                    },
+                )?;
             }
         }
         self.outdate_parts(&cid)?;
@@ -131,11 +163,18 @@ impl EntryContext<'_, '_> {
 
     /// Applies a change of a user's plain pin if its CID has entries, so that it weakens no hold. Returns false
     /// for a change that concerns one record only.
-    pub(in crate::cluster::state) fn change_plain_pin(&mut self, change: &PinChange) -> Result<bool, StateError> {
+    pub(in crate::cluster::state) fn change_plain_pin(
+        &mut self,
+        change: &PinChange,
+    ) -> Result<bool, StateError> {
         match change {
-            PinChange::Put { id, cid, .. } if is_catalogued(id, cid) => self.add_plain_pin(*cid, Group::of(id).pool),
+            PinChange::Put { id, cid, .. } if is_catalogued(id, cid) => {
+                self.add_plain_pin(*cid, Group::of(id).pool)
+            }
             PinChange::Remove { id } => match get::<PinRecord>(self.view, PINS, &id.0)? {
-                Some(pin) if is_catalogued(id, &pin.cid) && Catalog(self.view).keeps(&pin.cid)? => {
+                Some(pin)
+                    if is_catalogued(id, &pin.cid) && Catalog(self.view).keeps(&pin.cid)? =>
+                {
                     self.change_catalog(&Change::Remove(vec![EntryId::new(USER, pin.cid)]))?;
                     Ok(true)
                 }
@@ -149,14 +188,21 @@ impl EntryContext<'_, '_> {
         if !Catalog(self.view).keeps(&cid)? {
             return Ok(false);
         }
-        let current = self.records_of(&cid)?.pop().map(|(id, _)| Group::of(&id).pool).unwrap_or_default();
+        let current = self
+            .records_of(&cid)?
+            .pop()
+            .map(|(id, _)| Group::of(&id).pool)
+            .unwrap_or_default();
         let settings = Catalog(self.view).default_copies()?;
 
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         writer.assign_pool(&cid, current)?;
         let hold = writer.merged(&Entry::new(USER, cid), Some(asked), settings)?;
         writer.insert(&hold)?;
-        let pool = writer.catalog().pool_to_move_to(&cid, settings)?.unwrap_or(current);
+        let pool = writer
+            .catalog()
+            .pool_to_move_to(&cid, settings)?
+            .unwrap_or(current);
 
         // Also without a change: a new record makes the holders try a missing copy again.
         self.put_record(cid, pool)?;
@@ -166,7 +212,9 @@ impl EntryContext<'_, '_> {
 
     /// Gives a plain pin its entry, so that it outlasts those of other owners. Returns the CID's newest record.
     pub(super) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
-        let Some((id, pin)) = self.records_of(cid)?.pop() else { return Ok(None) };
+        let Some((id, pin)) = self.records_of(cid)?.pop() else {
+            return Ok(None);
+        };
         if !Catalog(self.view).keeps(cid)? {
             Writer::new(self.view, pin.time_ms).insert(&Entry::plain(&pin))?;
         }
@@ -174,10 +222,15 @@ impl EntryContext<'_, '_> {
     }
 
     /// Removes the records of those roots that no entry keeps.
-    pub(in crate::cluster::state) fn release(&mut self, roots: BTreeSet<Cid>) -> Result<(), StateError> {
+    pub(in crate::cluster::state) fn release(
+        &mut self,
+        roots: BTreeSet<Cid>,
+    ) -> Result<(), StateError> {
         for root in roots {
             if !Catalog(self.view).keeps(&root)? {
-                self.records_of(&root)?.iter().for_each(|(id, pin)| self.remove_pin(*id, pin));
+                self.records_of(&root)?
+                    .iter()
+                    .for_each(|(id, pin)| self.remove_pin(*id, pin));
                 self.outdate_parts(&root)?;
             }
         }

@@ -41,7 +41,8 @@ impl Entry {
     pub(super) fn replace_request(&mut self, old: &Entry) {
         self.replaced = old.history();
         self.replaced.truncate(1);
-        self.replaced.retain(|hold| !hold.is_request_in(RequestState::Failed));
+        self.replaced
+            .retain(|hold| !hold.is_request_in(RequestState::Failed));
     }
 }
 
@@ -57,7 +58,9 @@ impl Writer<'_, '_> {
         let old = match pins.as_slice() {
             [old] => old,
             [] => {
-                let why = format!("the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins");
+                let why = format!(
+                    "the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins"
+                );
                 return Ok(Err((Kind::NotFound, why)));
             }
             several => {
@@ -72,39 +75,79 @@ impl Writer<'_, '_> {
             return Ok(Ok(()));
         }
 
-        let mut new = Entry { id: EntryId::new(owner, to), cid: to, previous: None, ..old.clone() };
+        let mut new = Entry {
+            id: EntryId::new(owner, to),
+            cid: to,
+            previous: None,
+            ..old.clone()
+        };
         new.replace(old);
 
         let existing = self.catalog().get(&new.id)?;
-        let has_details = |pin: &Entry| pin.name.is_some() || !pin.labels.is_empty() || pin.is_replacement();
-        if existing.as_ref().is_some_and(has_details) || self.catalog().get(&new.further_id())?.is_some() {
-            let why = format!("{to} has a pin of its own, which this would overwrite; remove one of the two pins");
+        let has_details =
+            |pin: &Entry| pin.name.is_some() || !pin.labels.is_empty() || pin.is_replacement();
+        if existing.as_ref().is_some_and(has_details)
+            || self.catalog().get(&new.further_id())?.is_some()
+        {
+            let why = format!(
+                "{to} has a pin of its own, which this would overwrite; remove one of the two pins"
+            );
             return Ok(Err((Kind::Conflict, why)));
         }
 
         // The owner's bare pin of the new root becomes this pin, and loses neither time nor copies.
         if let Some(existing) = existing {
             let settings = self.catalog().default_copies()?;
-            new.expires_ms = new.expires_ms.zip(existing.expires_ms).map(|(one, other)| one.max(other));
-            new.pool = new.pool.into_iter().chain(existing.pool).max_by_key(|pool| copies::strength(*pool, settings));
+            new.expires_ms = new
+                .expires_ms
+                .zip(existing.expires_ms)
+                .map(|(one, other)| one.max(other));
+            new.pool = new
+                .pool
+                .into_iter()
+                .chain(existing.pool)
+                .max_by_key(|pool| copies::strength(*pool, settings));
         }
 
         self.remove(&old.id)?;
         self.insert(&new).map(Ok)
     }
 
-    pub(super) fn follow(&mut self, id: &EntryId, from: Cid, to: Cid, record: Option<Bytes>) -> Result<(), StateError> {
-        let Some(old) = self.catalog().get(id)?.filter(|old| old.cid == from) else { return Ok(()) };
+    pub(super) fn follow(
+        &mut self,
+        id: &EntryId,
+        from: Cid,
+        to: Cid,
+        record: Option<Bytes>,
+    ) -> Result<(), StateError> {
+        let Some(old) = self.catalog().get(id)?.filter(|old| old.cid == from) else {
+            return Ok(());
+        };
 
-        let mut new = Entry { cid: to, record, previous: None, ..old.clone() };
+        let mut new = Entry {
+            cid: to,
+            record,
+            previous: None,
+            ..old.clone()
+        };
         new.replace(&old);
         self.insert(&new)
     }
 
     /// Ends the wait of an entry: it releases the holds that it replaces, or gives them back if it has failed.
-    pub(super) fn settle(&mut self, id: &EntryId, cid: Cid, progress: &Progress) -> Result<(), StateError> {
-        let pending = self.catalog().get(id)?.filter(|entry| entry.cid == cid && entry.is_pending());
-        let Some(mut entry) = pending.map(Entry::upgraded) else { return Ok(()) };
+    pub(super) fn settle(
+        &mut self,
+        id: &EntryId,
+        cid: Cid,
+        progress: &Progress,
+    ) -> Result<(), StateError> {
+        let pending = self
+            .catalog()
+            .get(id)?
+            .filter(|entry| entry.cid == cid && entry.is_pending());
+        let Some(mut entry) = pending.map(Entry::upgraded) else {
+            return Ok(());
+        };
         // Only a request can fail.
         if entry.request.is_none() && !progress.is_complete {
             return Ok(());
@@ -112,19 +155,31 @@ impl Writer<'_, '_> {
 
         let allowance = self.catalog().allowance(&entry)?;
         let replaced = mem::take(&mut entry.replaced);
-        entry.request = entry.request.map(|request| request.settled(progress, allowance));
+        entry.request = entry
+            .request
+            .map(|request| request.settled(progress, allowance));
         self.insert(&entry)?;
 
-        if entry.is_request_in(RequestState::Failed) { self.restore(replaced) } else { Ok(()) }
+        if entry.is_request_in(RequestState::Failed) {
+            self.restore(replaced)
+        } else {
+            Ok(())
+        }
     }
 
     /// Removes an entry, and gives back the holds that it was to replace.
     pub(super) fn withdraw(&mut self, id: &EntryId) -> Result<(), StateError> {
-        let Some(entry) = self.catalog().get(id)? else { return Ok(()) };
+        let Some(entry) = self.catalog().get(id)? else {
+            return Ok(());
+        };
         self.remove(id)?;
 
         // The user removes a followed name, not one of its roots.
-        if id.owner == FOLLOWED { Ok(()) } else { self.restore(entry.upgraded().replaced) }
+        if id.owner == FOLLOWED {
+            Ok(())
+        } else {
+            self.restore(entry.upgraded().replaced)
+        }
     }
 
     /// Lists the newest of these holds again, as the replacement of the others.
@@ -133,14 +188,21 @@ impl Writer<'_, '_> {
             if hold.request.is_none() {
                 // Its owner may have pinned the CID again meanwhile. Under the same name, the later add counts.
                 let first_id = EntryId::new(&hold.id.owner, hold.cid);
-                if !self.catalog().pins_at(&first_id, Some(hold.name()))?.is_empty() {
+                if !self
+                    .catalog()
+                    .pins_at(&first_id, Some(hold.name()))?
+                    .is_empty()
+                {
                     continue;
                 }
                 if self.catalog().get(&hold.id)?.is_some() {
                     hold.id = hold.further_id();
                 }
             }
-            return self.insert(&Entry { replaced: holds, ..hold });
+            return self.insert(&Entry {
+                replaced: holds,
+                ..hold
+            });
         }
         Ok(())
     }

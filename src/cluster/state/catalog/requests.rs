@@ -57,13 +57,28 @@ pub struct Progress {
 impl PinRequest {
     pub(super) fn settled(self, progress: &Progress, allowance: u64) -> PinRequest {
         let reason = if progress.bytes > allowance {
-            format!("it has at least {} bytes, and {allowance} are left of the token's quota", progress.bytes)
+            format!(
+                "it has at least {} bytes, and {allowance} are left of the token's quota",
+                progress.bytes
+            )
         } else if progress.is_complete {
-            return PinRequest { state: RequestState::Pinned, bytes: progress.bytes, ..self };
+            return PinRequest {
+                state: RequestState::Pinned,
+                bytes: progress.bytes,
+                ..self
+            };
         } else {
-            progress.error.clone().unwrap_or_else(|| "it was over the token's quota".into())
+            progress
+                .error
+                .clone()
+                .unwrap_or_else(|| "it was over the token's quota".into())
         };
-        PinRequest { state: RequestState::Failed, bytes: 0, reason: Some(reason), ..self }
+        PinRequest {
+            state: RequestState::Failed,
+            bytes: 0,
+            reason: Some(reason),
+            ..self
+        }
     }
 }
 
@@ -78,7 +93,9 @@ struct Usage {
 impl Usage {
     fn refusal(&self) -> Verdict {
         let Usage { pins, bytes, .. } = self;
-        let why = format!("the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too");
+        let why = format!(
+            "the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too"
+        );
         Err((Kind::Conflict, why))
     }
 }
@@ -93,7 +110,13 @@ pub struct NameMatch {
 
 impl NameMatch {
     fn matches(&self, name: &str) -> bool {
-        let compare = |name: &str, text: &str| if self.is_partial { name.contains(text) } else { name == text };
+        let compare = |name: &str, text: &str| {
+            if self.is_partial {
+                name.contains(text)
+            } else {
+                name == text
+            }
+        };
         if self.ignores_case {
             compare(&name.to_lowercase(), &self.text.to_lowercase())
         } else {
@@ -132,24 +155,39 @@ fn checksum(cid: &Cid) -> [u8; 4] {
 }
 
 pub(super) fn index_row(entry: &Entry) -> Option<Row> {
-    let (state, name) = (entry.request.as_ref()?.state as u8, entry.name.as_deref().unwrap_or_default());
+    let (state, name) = (
+        entry.request.as_ref()?.state as u8,
+        entry.name.as_deref().unwrap_or_default(),
+    );
     let key = index::key(&age_prefix(&entry.id.owner, entry.created_ms), &entry.id);
-    Some((key, [&[state][..], &checksum(&entry.cid), name.as_bytes()].concat()))
+    Some((
+        key,
+        [&[state][..], &checksum(&entry.cid), name.as_bytes()].concat(),
+    ))
 }
 
 impl RequestQuery {
     fn may_match(&self, index_value: &[u8]) -> bool {
-        let Some(([state, sum @ ..], name)) = index_value.split_first_chunk::<5>() else { return false };
+        let Some(([state, sum @ ..], name)) = index_value.split_first_chunk::<5>() else {
+            return false;
+        };
         self.states.iter().any(|wanted| *wanted as u8 == *state)
             && (self.cids.is_empty() || self.cids.iter().any(|cid| checksum(cid) == *sum))
-            && self.name.as_ref().is_none_or(|wanted| wanted.matches(&String::from_utf8_lossy(name)))
+            && self
+                .name
+                .as_ref()
+                .is_none_or(|wanted| wanted.matches(&String::from_utf8_lossy(name)))
     }
 
     fn matches(&self, entry: &Entry) -> bool {
-        let is_root = |cid: &Cid| (cid.codec(), cid.hash()) == (entry.cid.codec(), entry.cid.hash());
+        let is_root =
+            |cid: &Cid| (cid.codec(), cid.hash()) == (entry.cid.codec(), entry.cid.hash());
         self.states.iter().any(|state| entry.is_request_in(*state))
             && (self.cids.is_empty() || self.cids.iter().any(is_root))
-            && self.labels.iter().all(|(label, value)| entry.labels.get(label) == Some(value))
+            && self
+                .labels
+                .iter()
+                .all(|(label, value)| entry.labels.get(label) == Some(value))
     }
 }
 
@@ -160,12 +198,22 @@ impl Catalog<'_> {
 
     /// The size up to which the DAG of an entry fits into its owner's quota.
     pub fn allowance(self, entry: &Entry) -> Result<u64, StateError> {
-        let Some(PinRequest { max_bytes: Some(quota), bytes, .. }) = entry.request else { return Ok(u64::MAX) };
+        let Some(PinRequest {
+            max_bytes: Some(quota),
+            bytes,
+            ..
+        }) = entry.request
+        else {
+            return Ok(u64::MAX);
+        };
         Ok(quota.saturating_sub(self.usage(&entry.id.owner)?.bytes.saturating_sub(bytes)))
     }
 
     pub fn requests(self, query: &RequestQuery) -> Result<RequestPage, StateError> {
-        let mut from = index::end_of(&age_prefix(&query.owner, query.before_ms.unwrap_or(u64::MAX)));
+        let mut from = index::end_of(&age_prefix(
+            &query.owner,
+            query.before_ms.unwrap_or(u64::MAX),
+        ));
         let end = age_prefix(&query.owner, query.after_ms.unwrap_or(0));
         let (mut page, mut bytes) = (RequestPage::default(), 0);
         while from < end {
@@ -173,7 +221,10 @@ impl Catalog<'_> {
             for (key, _) in rows.iter().filter(|(_, value)| query.may_match(value)) {
                 let is_listed = page.entries.len() < query.limit && bytes < PAGE_BYTES;
                 if is_listed || !query.cids.is_empty() || !query.labels.is_empty() {
-                    let Some(entry) = self.get(&index::id_in(key))?.filter(|entry| query.matches(entry)) else {
+                    let Some(entry) = self
+                        .get(&index::id_in(key))?
+                        .filter(|entry| query.matches(entry))
+                    else {
                         continue;
                     };
                     if is_listed {
@@ -183,7 +234,9 @@ impl Catalog<'_> {
                 }
                 page.count += 1;
             }
-            let Some((last, _)) = rows.get(ROWS - 1) else { break };
+            let Some((last, _)) = rows.get(ROWS - 1) else {
+                break;
+            };
             from = next_key(last);
         }
         Ok(page)
@@ -203,7 +256,11 @@ impl Writer<'_, '_> {
             return Ok(usage.refusal());
         }
 
-        let entry = Entry { pool: Some(Pool::default()), replaced: Vec::new(), ..entry.clone() };
+        let entry = Entry {
+            pool: Some(Pool::default()),
+            replaced: Vec::new(),
+            ..entry.clone()
+        };
         self.insert_request(&entry, replaces, max_pins, Entry::replace_request)
     }
 
@@ -249,11 +306,18 @@ impl Writer<'_, '_> {
 
         let usage = self.catalog().usage(&entry.id.owner)?;
         let created_ms = entry.created_ms.max(usage.last_ms.saturating_add(1));
-        let mut new = Entry { created_ms, previous: None, ..entry.clone() };
+        let mut new = Entry {
+            created_ms,
+            previous: None,
+            ..entry.clone()
+        };
 
         if let Some(key) = replaces {
             let Some(old) = self.catalog().get(&EntryId::new(&entry.id.owner, key))? else {
-                return Ok(Err((Kind::NotFound, "this token has no such pin request".into())));
+                return Ok(Err((
+                    Kind::NotFound,
+                    "this token has no such pin request".into(),
+                )));
             };
             replace(&mut new, &old);
             if let Some((new, old)) = new.request.as_mut().zip(old.request) {
@@ -267,12 +331,30 @@ impl Writer<'_, '_> {
     }
 
     /// Adds a request to its owner's usage, or subtracts it.
-    pub(super) fn account_for(&mut self, entry: &Entry, operation: fn(u64, u64) -> u64) -> Result<(), StateError> {
-        let Some(request) = &entry.request else { return Ok(()) };
-        let Usage { pins, bytes, last_ms } = self.catalog().usage(&entry.id.owner)?;
+    pub(super) fn account_for(
+        &mut self,
+        entry: &Entry,
+        operation: fn(u64, u64) -> u64,
+    ) -> Result<(), StateError> {
+        let Some(request) = &entry.request else {
+            return Ok(());
+        };
+        let Usage {
+            pins,
+            bytes,
+            last_ms,
+        } = self.catalog().usage(&entry.id.owner)?;
         let (pins, bytes) = (operation(pins, 1), operation(bytes, request.bytes));
-        let usage = Usage { pins, bytes, last_ms: last_ms.max(entry.created_ms) };
-        self.view.put(META, [USAGE, entry.id.owner.as_bytes()].concat(), records::encode(&usage));
+        let usage = Usage {
+            pins,
+            bytes,
+            last_ms: last_ms.max(entry.created_ms),
+        };
+        self.view.put(
+            META,
+            [USAGE, entry.id.owner.as_bytes()].concat(),
+            records::encode(&usage),
+        );
         Ok(())
     }
 }

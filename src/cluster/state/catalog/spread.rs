@@ -45,7 +45,10 @@ fn key(prefix: &[u8], root: &Cid) -> Vec<u8> {
 
 /// The event for a change that concerns the holders of a record, and no user. It names no CID.
 fn changed_for_holders(id: PinId) -> Event {
-    Event::PinChanged { id, cid: Cid::default() }
+    Event::PinChanged {
+        id,
+        cid: Cid::default(),
+    }
 }
 
 impl Entry {
@@ -66,17 +69,27 @@ impl Catalog<'_> {
 
     /// Whether members copy the parts of a record in place of the record.
     pub fn is_only_in_parts(self, pin: &PinRecord) -> Result<bool, StateError> {
-        Ok(pin.task.is_none() && self.spread(&pin.cid)?.is_some_and(|spread| !spread.keeps_whole))
+        Ok(pin.task.is_none()
+            && self
+                .spread(&pin.cid)?
+                .is_some_and(|spread| !spread.keeps_whole))
     }
 
     /// Whether only spread roots hold this one, so that users do not know it as a pin.
     pub fn is_only_a_part(self, root: &Cid) -> Result<bool, StateError> {
-        Ok(self.owners_of(root)?.iter().all(|owner| Owner::parse(owner).whole().is_some()))
+        Ok(self
+            .owners_of(root)?
+            .iter()
+            .all(|owner| Owner::parse(owner).whole().is_some()))
     }
 
     /// The spread roots that hold a part.
     pub fn wholes_of(self, part: &Cid) -> Result<Vec<Cid>, StateError> {
-        Ok(self.owners_of(part)?.iter().filter_map(|owner| Owner::parse(owner).whole()).collect())
+        Ok(self
+            .owners_of(part)?
+            .iter()
+            .filter_map(|owner| Owner::parse(owner).whole())
+            .collect())
     }
 
     /// The pins that depend on a held root: those above it, and itself unless it is only a part.
@@ -107,7 +120,10 @@ impl Catalog<'_> {
 
     fn roots_under(self, prefix: &[u8], limit: usize) -> Result<Vec<Cid>, StateError> {
         let rows = self.0.range(META, prefix, Some(&end_of(prefix)), limit)?;
-        Ok(rows.iter().filter_map(|(key, _)| cid::decode(&key[prefix.len()..]).ok()).collect())
+        Ok(rows
+            .iter()
+            .filter_map(|(key, _)| cid::decode(&key[prefix.len()..]).ok())
+            .collect())
     }
 }
 
@@ -121,16 +137,25 @@ impl EntryContext<'_, '_> {
         hold: Option<&(Entry, Option<Pool>)>,
     ) -> Result<Reply, StateError> {
         if !(1..=MAX_PARTS).contains(&parts.len()) || parts.iter().any(|part| part.root == root) {
-            return Ok(Reply::refused(Kind::Invalid, format!("a root has 1 to {MAX_PARTS} parts other than itself")));
+            return Ok(Reply::refused(
+                Kind::Invalid,
+                format!("a root has 1 to {MAX_PARTS} parts other than itself"),
+            ));
         }
         if self.meta.pins + parts.len() as u64 >= MAX_PINS {
-            return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins and parts")));
+            return Ok(Reply::refused(
+                Kind::Busy,
+                format!("the cluster has room for {MAX_PINS} pins and parts"),
+            ));
         }
 
         // With an entry, every later change of a plain pin passes the catalog.
         let keeps_whole = self.adopt(&root)?.is_some();
         if let Some((entry, pool)) = hold {
-            let reply = self.change_holds(&Change::Put { entries: vec![entry.clone()], pool: *pool })?;
+            let reply = self.change_holds(&Change::Put {
+                entries: vec![entry.clone()],
+                pool: *pool,
+            })?;
             if !matches!(reply, Reply::Done { .. }) {
                 return Ok(reply);
             }
@@ -142,7 +167,11 @@ impl EntryContext<'_, '_> {
         self.view.put(
             META,
             key(SPREADS, &root),
-            records::encode(&Spread { parts: parts.to_vec(), source, keeps_whole }),
+            records::encode(&Spread {
+                parts: parts.to_vec(),
+                source,
+                keeps_whole,
+            }),
         );
         if keeps_whole {
             self.view.put(META, key(KEPT_WHOLE, &root), Vec::new());
@@ -154,15 +183,25 @@ impl EntryContext<'_, '_> {
     /// Applies [`Change::DropWhole`].
     pub(super) fn drop_whole(&mut self, roots: &[(Cid, u64)]) -> Result<Reply, StateError> {
         for (root, index) in roots {
-            let Some(spread) = Catalog(self.view).spread(root)? else { continue };
+            let Some(spread) = Catalog(self.view).spread(root)? else {
+                continue;
+            };
             let pins = self.records_of(root)?;
             if pins.last().is_none_or(|(_, newest)| newest.index != *index) {
                 continue;
             }
 
-            self.view.put(META, key(SPREADS, root), records::encode(&Spread { keeps_whole: false, ..spread }));
+            self.view.put(
+                META,
+                key(SPREADS, root),
+                records::encode(&Spread {
+                    keeps_whole: false,
+                    ..spread
+                }),
+            );
             self.view.delete(META, key(KEPT_WHOLE, root));
-            self.events.extend(pins.into_iter().map(|(id, _)| changed_for_holders(id)));
+            self.events
+                .extend(pins.into_iter().map(|(id, _)| changed_for_holders(id)));
         }
         Ok(self.done())
     }
@@ -178,7 +217,9 @@ impl EntryContext<'_, '_> {
     pub(super) fn update_outdated_parts(&mut self) -> Result<(), StateError> {
         let mut updated = 0;
         while updated < PARTS_PER_CHANGE {
-            let Some(root) = Catalog(self.view).roots_under(OUTDATED, 1)?.pop() else { break };
+            let Some(root) = Catalog(self.view).roots_under(OUTDATED, 1)?.pop() else {
+                break;
+            };
             self.view.delete(META, key(OUTDATED, &root));
             updated += self.update_parts(root)?;
         }
@@ -187,18 +228,31 @@ impl EntryContext<'_, '_> {
 
     /// Holds the parts of a root in the pool of its record, or releases them if it has none. Returns their number.
     fn update_parts(&mut self, root: Cid) -> Result<usize, StateError> {
-        let Some(Spread { parts, .. }) = Catalog(self.view).spread(&root)? else { return Ok(0) };
+        let Some(Spread { parts, .. }) = Catalog(self.view).spread(&root)? else {
+            return Ok(0);
+        };
         let owner = Owner::PartOf(root).to_string();
 
         let change = match self.records_of(&root)?.pop() {
             Some((id, _)) => {
-                let entries = parts.iter().map(|part| Entry::new(&owner, part.root)).collect();
-                Change::Put { entries, pool: Some(Group::of(&id).pool) }
+                let entries = parts
+                    .iter()
+                    .map(|part| Entry::new(&owner, part.root))
+                    .collect();
+                Change::Put {
+                    entries,
+                    pool: Some(Group::of(&id).pool),
+                }
             }
             None => {
                 self.view.delete(META, key(SPREADS, &root));
                 self.view.delete(META, key(KEPT_WHOLE, &root));
-                Change::Remove(parts.iter().map(|part| EntryId::new(&owner, part.root)).collect())
+                Change::Remove(
+                    parts
+                        .iter()
+                        .map(|part| EntryId::new(&owner, part.root))
+                        .collect(),
+                )
             }
         };
 
@@ -219,8 +273,12 @@ pub(super) fn touched_whole(change: &Change) -> Option<Cid> {
         Change::Put { entries, .. } => entries.iter().map(|entry| &entry.id.owner).collect(),
         Change::Remove(ids) => ids.iter().map(|id| &id.owner).collect(),
         Change::Unpin { owner, .. } | Change::Update { owner, .. } => vec![owner],
-        Change::Spread { hold: Some(hold), .. } => vec![&hold.0.id.owner],
+        Change::Spread {
+            hold: Some(hold), ..
+        } => vec![&hold.0.id.owner],
         _ => Vec::new(),
     };
-    owners.into_iter().find_map(|owner| Owner::parse(owner).whole())
+    owners
+        .into_iter()
+        .find_map(|owner| Owner::parse(owner).whole())
 }

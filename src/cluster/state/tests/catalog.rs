@@ -8,7 +8,9 @@ use super::{TestMachine, cid};
 use crate::base::Cid;
 use crate::cluster::state::{
     Command, KvTables, PinChange, Reply, StateRead,
-    catalog::{Change, Entry, EntryId, Filter, PinRequest, Progress, RequestQuery, RequestState, USER},
+    catalog::{
+        Change, Entry, EntryId, Filter, PinRequest, Progress, RequestQuery, RequestState, USER,
+    },
     group::Pool,
     records::META,
 };
@@ -21,13 +23,26 @@ impl TestMachine {
     }
 
     pub(super) fn change(&mut self, change: Change) -> bool {
-        matches!(self.one(Command::Catalog(Box::new(change))), Reply::Done { .. })
+        matches!(
+            self.one(Command::Catalog(Box::new(change))),
+            Reply::Done { .. }
+        )
     }
 
     pub(super) fn pin_plain(&mut self, cid: Cid, add: bool) {
         let id = Pool::default().pin_id(&cid);
-        let change = if add { PinChange::Put { id, cid, holders: Vec::new() } } else { PinChange::Remove { id } };
-        self.one(Command::PinBatch { changes: vec![change] });
+        let change = if add {
+            PinChange::Put {
+                id,
+                cid,
+                holders: Vec::new(),
+            }
+        } else {
+            PinChange::Remove { id }
+        };
+        self.one(Command::PinBatch {
+            changes: vec![change],
+        });
     }
 
     pub(super) fn pinned_roots(&self) -> BTreeSet<Cid> {
@@ -39,7 +54,14 @@ impl TestMachine {
     pub(super) fn settle_pending(&mut self) {
         for id in self.state.catalog().pending(99).unwrap() {
             let cid = self.state.catalog().get(&id).unwrap().unwrap().cid;
-            self.change(Change::Settle { id, cid, progress: Progress { is_complete: true, ..Progress::default() } });
+            self.change(Change::Settle {
+                id,
+                cid,
+                progress: Progress {
+                    is_complete: true,
+                    ..Progress::default()
+                },
+            });
         }
     }
 }
@@ -48,9 +70,18 @@ impl TestMachine {
 fn a_pin_expires_only_when_both_clocks_say_so() {
     let mut machine = TestMachine::with_catalog();
     let end = machine.time_ms + 10;
-    machine
-        .change(Change::Put { entries: vec![Entry { expires_ms: Some(end), ..Entry::new(USER, cid(1)) }], pool: None });
-    for (log_ms, now_ms, left) in [(end - 1, end + 1, 1), (end + 1, end - 1, 1), (end + 1, end + 1, 0)] {
+    machine.change(Change::Put {
+        entries: vec![Entry {
+            expires_ms: Some(end),
+            ..Entry::new(USER, cid(1))
+        }],
+        pool: None,
+    });
+    for (log_ms, now_ms, left) in [
+        (end - 1, end + 1, 1),
+        (end + 1, end - 1, 1),
+        (end + 1, end + 1, 0),
+    ] {
         machine.time_ms = log_ms;
         machine.change(Change::Expire { now_ms });
         assert_eq!(machine.pinned_roots().len(), left);
@@ -65,8 +96,15 @@ fn pages_of_any_size_have_each_match_once() {
         labels: [("rest".into(), (n % 3).to_string())].into(),
         ..Entry::new(USER, cid(n))
     };
-    machine.change(Change::Put { entries: (0..60).map(entry).collect(), pool: None });
-    let filter = Filter { name: Some("n1*".into()), labels: entry(0).labels, ..Filter::default() };
+    machine.change(Change::Put {
+        entries: (0..60).map(entry).collect(),
+        pool: None,
+    });
+    let filter = Filter {
+        name: Some("n1*".into()),
+        labels: entry(0).labels,
+        ..Filter::default()
+    };
     for size in 1..10 {
         let (mut found, mut after) = (Vec::new(), Some(Vec::new()));
         while after.is_some() {
@@ -74,7 +112,11 @@ fn pages_of_any_size_have_each_match_once() {
                 found.push(entry.cid);
                 found.len() % size != 0
             };
-            after = machine.state.catalog().search(&filter, after.as_deref(), size, &mut take).unwrap();
+            after = machine
+                .state
+                .catalog()
+                .search(&filter, after.as_deref(), size, &mut take)
+                .unwrap();
         }
         assert_eq!(found, [3, 21, 24, 27, 30, 33, 36, 39].map(cid));
     }
@@ -84,13 +126,35 @@ fn pages_of_any_size_have_each_match_once() {
 fn requests_of_one_millisecond_get_different_times() {
     let (mut machine, state) = (TestMachine::with_catalog(), RequestState::Pinning);
     for n in [0, 1, 1, 2] {
-        let request = Some(PinRequest { state, origins: Vec::new(), bytes: 0, max_bytes: None, reason: None });
-        let entry = Box::new(Entry { created_ms: 7, request, ..Entry::new("token", cid(n)) });
-        assert!(machine.change(Change::Request { entry, replaces: None, max_pins: 3 }));
+        let request = Some(PinRequest {
+            state,
+            origins: Vec::new(),
+            bytes: 0,
+            max_bytes: None,
+            reason: None,
+        });
+        let entry = Box::new(Entry {
+            created_ms: 7,
+            request,
+            ..Entry::new("token", cid(n))
+        });
+        assert!(machine.change(Change::Request {
+            entry,
+            replaces: None,
+            max_pins: 3
+        }));
     }
-    let query = RequestQuery { owner: "token".into(), states: vec![state], limit: 9, ..RequestQuery::default() };
+    let query = RequestQuery {
+        owner: "token".into(),
+        states: vec![state],
+        limit: 9,
+        ..RequestQuery::default()
+    };
     let entries = machine.state.catalog().requests(&query).unwrap().entries;
-    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.created_ms)), [9, 8, 7]);
+    assert_eq!(
+        Vec::from_iter(entries.iter().map(|entry| entry.created_ms)),
+        [9, 8, 7]
+    );
 }
 
 proptest! {

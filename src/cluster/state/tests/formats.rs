@@ -20,52 +20,111 @@ const LIMIT: usize = 64 * 1024;
 /// One of each command of the first release.
 fn commands() -> Vec<Command> {
     let (node, task) = (NodeId::new(1, 7), TaskId([3; 32]));
-    let fence = Fence { epoch: 1, index: 300 };
+    let fence = Fence {
+        epoch: 1,
+        index: 300,
+    };
     let mut asked = spec(1, START_MS + 1_000);
     asked.input = Some(cid(1));
     asked.params = [("a".to_owned(), "b".to_owned())].into();
     let pin = PinId([4; 32]);
-    let done = |outcome| Command::Complete { task, fence, node, outcome, holders: vec![node] };
+    let done = |outcome| Command::Complete {
+        task,
+        fence,
+        node,
+        outcome,
+        holders: vec![node],
+    };
     vec![
-        Command::Found { cluster: cluster(), founder: member(1, 1, Role::Master) },
-        Command::Admit { member: member(2, 2, Role::Worker), token_id: [9; 16] },
-        Command::SetRole { node, role: Role::Master },
+        Command::Found {
+            cluster: cluster(),
+            founder: member(1, 1, Role::Master),
+        },
+        Command::Admit {
+            member: member(2, 2, Role::Worker),
+            token_id: [9; 16],
+        },
+        Command::SetRole {
+            node,
+            role: Role::Master,
+        },
         Command::Drain { node },
         Command::Undrain { node },
         Command::Lost { node },
         Command::Back { node },
         Command::Remove { node },
-        Command::SetSetting { key: "k".into(), value: "v".into(), expect: Some(4) },
+        Command::SetSetting {
+            key: "k".into(),
+            value: "v".into(),
+            expect: Some(4),
+        },
         Command::Submit { task, spec: asked },
-        Command::Assign { task, node, attempt: 1 },
-        done(Outcome::Success { result: Some(cid(2)), bytes: 70_000 }),
-        done(Outcome::Failure { message: "no".into(), retryable: true }),
+        Command::Assign {
+            task,
+            node,
+            attempt: 1,
+        },
+        done(Outcome::Success {
+            result: Some(cid(2)),
+            bytes: 70_000,
+        }),
+        done(Outcome::Failure {
+            message: "no".into(),
+            retryable: true,
+        }),
         Command::Cancel { task },
-        Command::Expire { leases: vec![(task, fence)], tasks: vec![task] },
-        Command::ForgetTasks { before_ms: START_MS },
-        Command::ForgetReplies { before_ms: START_MS },
+        Command::Expire {
+            leases: vec![(task, fence)],
+            tasks: vec![task],
+        },
+        Command::ForgetTasks {
+            before_ms: START_MS,
+        },
+        Command::ForgetReplies {
+            before_ms: START_MS,
+        },
         Command::PinBatch {
             changes: vec![
-                PinChange::Put { id: pin, cid: cid(3), holders: vec![node] },
-                PinChange::Holders { id: pin, holders: vec![] },
+                PinChange::Put {
+                    id: pin,
+                    cid: cid(3),
+                    holders: vec![node],
+                },
+                PinChange::Holders {
+                    id: pin,
+                    holders: vec![],
+                },
                 PinChange::Remove { id: pin },
             ],
         },
-        Command::Noop { payload: vec![1, 2, 3] },
+        Command::Noop {
+            payload: vec![1, 2, 3],
+        },
     ]
 }
 
 fn entry() -> Entry {
     let requests = vec![
-        Request { client: [5; 16], sequence: 8, command: Command::Noop { payload: vec![1] } },
+        Request {
+            client: [5; 16],
+            sequence: 8,
+            command: Command::Noop { payload: vec![1] },
+        },
         Request::once(Command::Drain { node: FOUNDER }),
     ];
-    Entry { time_ms: START_MS, proposer: FOUNDER, requests }
+    Entry {
+        time_ms: START_MS,
+        proposer: FOUNDER,
+        requests,
+    }
 }
 
 fn task_row() -> TaskRow {
     let (task, node) = (spec(1, START_MS + 1_000), NodeId::new(1, 7));
-    let fence = Fence { epoch: 1, index: 300 };
+    let fence = Fence {
+        epoch: 1,
+        index: 300,
+    };
     let record = TaskRecord {
         id: task.id(),
         spec: task,
@@ -83,7 +142,13 @@ fn task_row() -> TaskRow {
         changed_index: 301,
         changed_ms: START_MS + 1,
     };
-    TaskRow { record, tried: vec![node], told: Some((fence, [6; 8])), failures: Vec::new(), is_split: false }
+    TaskRow {
+        record,
+        tried: vec![node],
+        told: Some((fence, [6; 8])),
+        failures: Vec::new(),
+        is_split: false,
+    }
 }
 
 fn member_row() -> MemberRow {
@@ -95,25 +160,47 @@ fn member_row() -> MemberRow {
         state: MemberState::Draining,
         since_ms: START_MS,
     };
-    MemberRow { member, addrs: self::member(1, 1, Role::Master).addrs, draining: true, admitted: 2 }
+    MemberRow {
+        member,
+        addrs: self::member(1, 1, Role::Master).addrs,
+        draining: true,
+        admitted: 2,
+    }
 }
 
 fn pin() -> PinRecord {
-    PinRecord { cid: cid(1), holders: vec![FOUNDER], task: Some(TaskId([3; 32])), index: 9, time_ms: START_MS }
+    PinRecord {
+        cid: cid(1),
+        holders: vec![FOUNDER],
+        task: Some(TaskId([3; 32])),
+        index: 9,
+        time_ms: START_MS,
+    }
 }
 
 fn reply() -> ReplyRecord {
-    ReplyRecord { digest: [7; 8], reply: Reply::refused(Kind::Conflict, "no"), time_ms: START_MS }
+    ReplyRecord {
+        digest: [7; 8],
+        reply: Reply::refused(Kind::Conflict, "no"),
+        time_ms: START_MS,
+    }
 }
 
 fn meta() -> Meta {
-    Meta { cluster: Some(cluster()), epoch: 1, founded_ms: START_MS, tasks: 300, ..Meta::default() }
+    Meta {
+        cluster: Some(cluster()),
+        epoch: 1,
+        founded_ms: START_MS,
+        tasks: 300,
+        ..Meta::default()
+    }
 }
 
 #[test]
 fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
     let mut lines = String::new();
-    let mut line = |name: &str, bytes: &[u8]| writeln!(lines, "{name} {}", HEXLOWER.encode(bytes)).unwrap();
+    let mut line =
+        |name: &str, bytes: &[u8]| writeln!(lines, "{name} {}", HEXLOWER.encode(bytes)).unwrap();
     for command in commands() {
         let name = format!("{command:?}");
         let name = name.split(|c: char| !c.is_alphanumeric()).next().unwrap();
@@ -122,11 +209,20 @@ fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
     line("entry", &entry().encode());
     line("meta", &records::encode_meta(&meta(), 0));
     line("member", &records::encode(&member_row()));
-    line("setting", &records::encode(&SettingRecord { value: "v".into(), revision: 9 }));
+    line(
+        "setting",
+        &records::encode(&SettingRecord {
+            value: "v".into(),
+            revision: 9,
+        }),
+    );
     line("task", &records::encode(&task_row()));
     line("pin", &records::encode(&pin()));
     line("reply", &records::encode(&reply()));
-    assert!(lines == include_str!("golden.txt"), "the bytes have changed; they are now\n{lines}");
+    assert!(
+        lines == include_str!("golden.txt"),
+        "the bytes have changed; they are now\n{lines}"
+    );
 }
 
 /// Copies of `value`, each with one unknown field in one of its maps or one more element in one of its lists.
@@ -141,7 +237,9 @@ fn with_unknown_fields(value: &Value) -> Vec<Value> {
                     out.push(Value::Map(fields));
                 }
             }
-            out.push(Value::Map([&fields[..], &[("newer".into(), 1.into())]].concat()));
+            out.push(Value::Map(
+                [&fields[..], &[("newer".into(), 1.into())]].concat(),
+            ));
         }
         Value::Array(items) => {
             for (at, inner) in items.iter().enumerate() {
@@ -165,7 +263,10 @@ fn check_unknown_fields_refused<T: Serialize + DeserializeOwned + std::fmt::Debu
     assert!(!grown.is_empty());
     for more in grown {
         let read = cbor::from_slice::<T>(&cbor::to_vec(&more), LIMIT);
-        assert!(read.is_err(), "an unknown field was ignored: {more:?} became {read:?}");
+        assert!(
+            read.is_err(),
+            "an unknown field was ignored: {more:?} became {read:?}"
+        );
     }
 }
 
@@ -175,26 +276,48 @@ fn records_with_an_unknown_field_are_refused() {
     check_unknown_fields_refused(&entry());
     check_unknown_fields_refused(&meta());
     check_unknown_fields_refused(&member_row());
-    check_unknown_fields_refused(&SettingRecord { value: "v".into(), revision: 9 });
+    check_unknown_fields_refused(&SettingRecord {
+        value: "v".into(),
+        revision: 9,
+    });
     check_unknown_fields_refused(&task_row());
     check_unknown_fields_refused(&pin());
     check_unknown_fields_refused(&reply());
     // Inside an entry an unknown command keeps its bytes: the leader does not log it, and a node that applies it stops.
-    let Value::Map(mut kind) = Value::serialized(&Command::Drain { node: FOUNDER }).unwrap() else { panic!() };
-    let Value::Map(fields) = &mut kind[0].1 else { panic!() };
+    let Value::Map(mut kind) = Value::serialized(&Command::Drain { node: FOUNDER }).unwrap() else {
+        panic!()
+    };
+    let Value::Map(fields) = &mut kind[0].1 else {
+        panic!()
+    };
     fields.push(("until_ms".into(), 5.into()));
     let command = cbor::to_vec(&Value::Map(kind));
-    let Value::Map(mut request) = Value::serialized(&Request::once(commands().remove(3))).unwrap() else { panic!() };
+    let Value::Map(mut request) = Value::serialized(&Request::once(commands().remove(3))).unwrap()
+    else {
+        panic!()
+    };
     request[2].1 = Value::Bytes(command);
     let request: Request = cbor::from_slice(&cbor::to_vec(&Value::Map(request)), LIMIT).unwrap();
     assert!(matches!(request.command, Command::Unknown(_)) && !request.command.is_known());
     let world = TestMachine::founded();
     let tables = KvTables(world.kv.clone());
-    let entry = Entry { time_ms: START_MS, proposer: FOUNDER, requests: vec![request] };
+    let entry = Entry {
+        time_ms: START_MS,
+        proposer: FOUNDER,
+        requests: vec![request],
+    };
     let stopped = apply(&mut Overlay::new(&tables), 9, &entry);
-    assert!(matches!(stopped, Err(StateError::Newer { index: 9, .. })), "{stopped:?}");
-    let newer = Entry::decode_logged(9, &cbor::to_vec(&("no", "entry"))).unwrap_err().to_string();
-    assert!(newer.contains("log entry 9") && newer.contains("upgrade this node"), "{newer}");
+    assert!(
+        matches!(stopped, Err(StateError::Newer { index: 9, .. })),
+        "{stopped:?}"
+    );
+    let newer = Entry::decode_logged(9, &cbor::to_vec(&("no", "entry")))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        newer.contains("log entry 9") && newer.contains("upgrade this node"),
+        "{newer}"
+    );
 }
 
 fn meta_record(world: &TestMachine) -> Vec<u8> {
@@ -211,14 +334,28 @@ fn the_feature_level_rises_by_one_unless_a_member_was_admitted_meanwhile() {
     let seen = world.state.meta().unwrap().last_admission;
     assert_eq!(kind(&world.one(raise(2, seen))), Some(Kind::Invalid));
     assert_eq!(world.state.level().unwrap(), 0);
-    assert_eq!(meta_record(&world), records::encode(&world.state.meta().unwrap()), "as builds without levels write it");
+    assert_eq!(
+        meta_record(&world),
+        records::encode(&world.state.meta().unwrap()),
+        "as builds without levels write it"
+    );
     assert!(matches!(world.one(raise(1, seen)), Reply::Done { .. }));
     assert_eq!(world.state.level().unwrap(), 1);
-    assert_eq!(meta_record(&world)[..5], [2, 0, 0, 0, 1], "builds without levels refuse a record of version 2");
+    assert_eq!(
+        meta_record(&world)[..5],
+        [2, 0, 0, 0, 1],
+        "builds without levels refuse a record of version 2"
+    );
     // A repeated command, as after a lost reply, changes nothing, and later commands work as before.
     assert!(matches!(world.one(raise(1, seen)), Reply::Done { .. }));
     world.submit(1);
-    assert_eq!((world.state.level().unwrap(), world.state.meta().unwrap().live_tasks), (1, 1));
+    assert_eq!(
+        (
+            world.state.level().unwrap(),
+            world.state.meta().unwrap().live_tasks
+        ),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -226,20 +363,42 @@ fn an_unsupported_feature_level_stops_the_node() {
     let mut world = TestMachine::founded();
     let seen = world.state.meta().unwrap().last_admission;
     for level in 1..=FEATURE_LEVEL {
-        world.one(Command::RaiseLevel { level, admission: seen });
+        world.one(Command::RaiseLevel {
+            level,
+            admission: seen,
+        });
     }
-    let beyond = Command::RaiseLevel { level: FEATURE_LEVEL + 1, admission: seen };
+    let beyond = Command::RaiseLevel {
+        level: FEATURE_LEVEL + 1,
+        admission: seen,
+    };
     assert!(!beyond.is_known(), "the leader does not log it");
     let tables = KvTables(world.kv.clone());
-    let entry = Entry { time_ms: START_MS, proposer: FOUNDER, requests: vec![Request::once(beyond)] };
+    let entry = Entry {
+        time_ms: START_MS,
+        proposer: FOUNDER,
+        requests: vec![Request::once(beyond)],
+    };
     let stopped = apply(&mut Overlay::new(&tables), 99, &entry).unwrap_err();
-    assert!(matches!(stopped, StateError::Newer { index: 99, .. }), "{stopped}");
+    assert!(
+        matches!(stopped, StateError::Newer { index: 99, .. }),
+        "{stopped}"
+    );
     // The state of a newer build is refused, whatever its record holds.
     let mut batch = Batch::new();
-    batch.put(META, META_KEY, [&[2][..], &(FEATURE_LEVEL + 1).to_be_bytes(), b"newer"].concat());
+    batch.put(
+        META,
+        META_KEY,
+        [&[2][..], &(FEATURE_LEVEL + 1).to_be_bytes(), b"newer"].concat(),
+    );
     world.kv.commit(batch, Durability::Lazy).unwrap();
     let error = world.state.meta().unwrap_err();
-    assert_eq!(error, StateError::Level { level: FEATURE_LEVEL + 1 });
+    assert_eq!(
+        error,
+        StateError::Level {
+            level: FEATURE_LEVEL + 1
+        }
+    );
     assert!(error.to_string().contains("upgrade"), "{error}");
 }
 
@@ -250,24 +409,54 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
     let admission = world.state.meta().unwrap().last_admission;
     for (attempt, level) in [(1, 1), (2, 2), (3, 2)] {
         world.one(Command::RaiseLevel { level, admission });
-        let Reply::Assigned { fence, .. } = world.one(Command::Assign { task, node, attempt }) else { panic!() };
-        let outcome = Outcome::Failure { message: format!("error {attempt}"), retryable: true };
-        world.one(Command::Complete { task, fence, node, outcome, holders: Vec::new() });
+        let Reply::Assigned { fence, .. } = world.one(Command::Assign {
+            task,
+            node,
+            attempt,
+        }) else {
+            panic!()
+        };
+        let outcome = Outcome::Failure {
+            message: format!("error {attempt}"),
+            retryable: true,
+        };
+        world.one(Command::Complete {
+            task,
+            fence,
+            node,
+            outcome,
+            holders: Vec::new(),
+        });
     }
     let failures = world.state.task_failures(&task).unwrap();
-    assert_eq!(failures.iter().map(|failure| &failure.error[..]).collect::<Vec<_>>(), ["error 2", "error 3"]);
+    assert_eq!(
+        failures
+            .iter()
+            .map(|failure| &failure.error[..])
+            .collect::<Vec<_>>(),
+        ["error 2", "error 3"]
+    );
 }
 
 #[test]
 fn attempts_are_returned_only_from_their_feature_level_on() {
     let mut world = TestMachine::founded();
     let (node, task) = (world.worker(2), world.submit(1));
-    let returned = Command::Return { attempts: vec![(task, world.assign(task, node, 1))] };
+    let returned = Command::Return {
+        attempts: vec![(task, world.assign(task, node, 1))],
+    };
     assert_eq!(kind(&world.one(returned.clone())), Some(Kind::Conflict));
     world.raise_level();
     world.one(returned.clone());
     let record = world.state.task(&task).unwrap().unwrap();
-    assert_eq!((record.state, record.error.as_deref()), (TaskState::Pending, Some("its worker was stopped")));
+    assert_eq!(
+        (record.state, record.error.as_deref()),
+        (TaskState::Pending, Some("its worker was stopped"))
+    );
     world.assign(task, node, 2);
-    assert_eq!(world.entry(vec![Request::once(returned)]).events, [], "its fence is old");
+    assert_eq!(
+        world.entry(vec![Request::once(returned)]).events,
+        [],
+        "its fence is old"
+    );
 }

@@ -11,11 +11,21 @@ use super::*;
 fn any_command() -> impl Strategy<Value = Command> {
     let node = || (2u64..40).prop_map(|i| NodeId::new(FIRST_EPOCH, i));
     let task = || (0u8..6).prop_map(|n| spec(n, START_MS + 40_000 + u64::from(n) * 10_000).id());
-    let fence = || (2u64..80).prop_map(|index| Fence { epoch: FIRST_EPOCH, index });
+    let fence = || {
+        (2u64..80).prop_map(|index| Fence {
+            epoch: FIRST_EPOCH,
+            index,
+        })
+    };
     let outcome = prop_oneof![
-        (any::<bool>(), 0u8..4)
-            .prop_map(|(some, n)| Outcome::Success { result: some.then(|| cid(n)), bytes: n.into() }),
-        any::<bool>().prop_map(|retryable| Outcome::Failure { message: "m".into(), retryable }),
+        (any::<bool>(), 0u8..4).prop_map(|(some, n)| Outcome::Success {
+            result: some.then(|| cid(n)),
+            bytes: n.into()
+        }),
+        any::<bool>().prop_map(|retryable| Outcome::Failure {
+            message: "m".into(),
+            retryable
+        }),
     ];
     prop_oneof![
         4 => (2u8..8, 0u8..2, any::<bool>()).prop_map(|(n, disk, master)| Command::Admit {
@@ -84,9 +94,11 @@ fn requests(machine: &TestMachine, step: &Step) -> Vec<Request> {
         Step::Random(all) => all
             .iter()
             .map(|(number, command)| match number {
-                Some((client, sequence)) => {
-                    Request { client: [*client; 16], sequence: u64::from(*sequence), command: command.clone() }
-                }
+                Some((client, sequence)) => Request {
+                    client: [*client; 16],
+                    sequence: u64::from(*sequence),
+                    command: command.clone(),
+                },
                 None => Request::once(command.clone()),
             })
             .collect(),
@@ -94,17 +106,36 @@ fn requests(machine: &TestMachine, step: &Step) -> Vec<Request> {
             let members = machine.state.members().unwrap();
             let node = members[usize::from(*n) % members.len()].node;
             match tasks.get(usize::from(*t)) {
-                Some(r) => once(Command::Assign { task: r.id, node, attempt: r.attempts + 1 }),
+                Some(r) => once(Command::Assign {
+                    task: r.id,
+                    node,
+                    attempt: r.attempts + 1,
+                }),
                 None => once(Command::Noop { payload: vec![] }),
             }
         }
-        Step::CompleteCurrent(t, ok) => match tasks.get(usize::from(*t)).map(|r| (r.id, r.fence.zip(r.node))) {
+        Step::CompleteCurrent(t, ok) => match tasks
+            .get(usize::from(*t))
+            .map(|r| (r.id, r.fence.zip(r.node)))
+        {
             Some((task, Some((fence, node)))) => {
                 let outcome = match ok {
-                    true => Outcome::Success { result: Some(cid(1)), bytes: 1 },
-                    false => Outcome::Failure { message: "m".into(), retryable: true },
+                    true => Outcome::Success {
+                        result: Some(cid(1)),
+                        bytes: 1,
+                    },
+                    false => Outcome::Failure {
+                        message: "m".into(),
+                        retryable: true,
+                    },
                 };
-                once(Command::Complete { task, fence, node, outcome, holders: vec![] })
+                once(Command::Complete {
+                    task,
+                    fence,
+                    node,
+                    outcome,
+                    holders: vec![],
+                })
             }
             _ => once(Command::Noop { payload: vec![] }),
         },
@@ -120,7 +151,10 @@ fn check(machine: &TestMachine) {
     assert_eq!(peers.len(), members.len(), "a peer is one member");
     let tasks = machine.state.tasks(None, None, usize::MAX).unwrap();
     assert_eq!(meta.tasks, tasks.len() as u64);
-    assert_eq!(meta.live_tasks, tasks.iter().filter(|t| !t.state.is_final()).count() as u64);
+    assert_eq!(
+        meta.live_tasks,
+        tasks.iter().filter(|t| !t.state.is_final()).count() as u64
+    );
     let mut indexed = 0;
     for state in TaskState::ALL {
         let of_state = machine.state.tasks(Some(state), None, usize::MAX).unwrap();
@@ -134,18 +168,32 @@ fn check(machine: &TestMachine) {
         if task.state == TaskState::Completed
             && let Some(result) = task.result
         {
-            let pin = machine.state.pin(&PinId(task.id.0)).unwrap().expect("a result is pinned");
+            let pin = machine
+                .state
+                .pin(&PinId(task.id.0))
+                .unwrap()
+                .expect("a result is pinned");
             assert_eq!((pin.cid, pin.task), (result, Some(task.id)));
         }
     }
     let pins = machine.state.pins(None, usize::MAX).unwrap();
     assert_eq!(meta.pins, pins.len() as u64);
     for (id, pin) in pins {
-        assert!(machine.state.pins_of(&pin.cid, 100).unwrap().iter().any(|(other, _)| *other == id));
+        assert!(
+            machine
+                .state
+                .pins_of(&pin.cid, 100)
+                .unwrap()
+                .iter()
+                .any(|(other, _)| *other == id)
+        );
     }
     let replies = machine.rows().iter().filter(|r| r.0 == REPLIES).count() as u64;
     assert_eq!(meta.replies, replies);
-    assert_eq!(machine.rows().iter().filter(|r| r.0 == REPLY_TIMES).count() as u64, replies);
+    assert_eq!(
+        machine.rows().iter().filter(|r| r.0 == REPLY_TIMES).count() as u64,
+        replies
+    );
 }
 
 proptest! {

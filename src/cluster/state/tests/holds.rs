@@ -15,15 +15,27 @@ use crate::cluster::state::{
 use crate::dag::parts::Part;
 
 fn put(entry: Entry, copies: Option<u8>) -> Change {
-    Change::Put { entries: vec![entry], pool: copies.map(|target| Pool::new(None, target, None).unwrap()) }
+    Change::Put {
+        entries: vec![entry],
+        pool: copies.map(|target| Pool::new(None, target, None).unwrap()),
+    }
 }
 
 fn named(name: &str, root: Cid, expires_ms: Option<u64>) -> Entry {
-    Entry { name: Some(name.into()), expires_ms, ..Entry::new(USER, root) }
+    Entry {
+        name: Some(name.into()),
+        expires_ms,
+        ..Entry::new(USER, root)
+    }
 }
 
 fn update(owner: &str, from: Cid, to: Cid) -> Change {
-    Change::Update { owner: owner.into(), from, to, name: None }
+    Change::Update {
+        owner: owner.into(),
+        from,
+        to,
+        name: None,
+    }
 }
 
 fn remove(owner: &str, root: Cid) -> Change {
@@ -33,12 +45,23 @@ fn remove(owner: &str, root: Cid) -> Change {
 impl TestMachine {
     fn target(&self, root: Cid) -> Option<usize> {
         let (id, _) = self.state.records_of(&root).unwrap().pop()?;
-        Some(Group::of(&id).pool.copies(self.state.catalog().default_copies().unwrap()).target)
+        Some(
+            Group::of(&id)
+                .pool
+                .copies(self.state.catalog().default_copies().unwrap())
+                .target,
+        )
     }
 
     fn pin_names(&self, root: Cid) -> Vec<String> {
-        let pins = self.state.catalog().pins_at(&EntryId::new(USER, root), None).unwrap();
-        pins.into_iter().map(|pin| pin.name.unwrap_or_default()).collect()
+        let pins = self
+            .state
+            .catalog()
+            .pins_at(&EntryId::new(USER, root), None)
+            .unwrap();
+        pins.into_iter()
+            .map(|pin| pin.name.unwrap_or_default())
+            .collect()
     }
 }
 
@@ -46,10 +69,19 @@ impl TestMachine {
 fn a_brief_pin_with_another_name_is_a_second_hold_also_within_one_import() {
     let mut machine = TestMachine::with_catalog();
     let end = machine.time_ms + 10;
-    let entries = vec![named("release", cid(1), None), named("preview", cid(1), Some(end))];
-    assert!(machine.change(Change::Put { entries, pool: None }));
+    let entries = vec![
+        named("release", cid(1), None),
+        named("preview", cid(1), Some(end)),
+    ];
+    assert!(machine.change(Change::Put {
+        entries,
+        pool: None
+    }));
     assert_eq!(machine.pin_names(cid(1)), ["release", "preview"]);
-    assert!(!machine.change(update(USER, cid(1), cid(2))), "it has to name one of them");
+    assert!(
+        !machine.change(update(USER, cid(1), cid(2))),
+        "it has to name one of them"
+    );
 
     machine.time_ms = end + 1;
     machine.change(Change::Expire { now_ms: end + 1 });
@@ -61,7 +93,10 @@ fn a_refused_import_adds_none_of_its_pins() {
     let mut machine = TestMachine::with_catalog();
     let entries = vec![named("fine", cid(1), None), named("\0", cid(2), None)];
 
-    assert!(!machine.change(Change::Put { entries, pool: None }));
+    assert!(!machine.change(Change::Put {
+        entries,
+        pool: None
+    }));
     assert!(machine.pin_names(cid(1)).is_empty());
 }
 
@@ -79,7 +114,10 @@ fn withdrawn_updates_give_the_earlier_pins_back_in_turn() {
 
     machine.change(remove(USER, cid(2)));
     assert_eq!(machine.pin_names(cid(1)), ["other", "site"]);
-    assert_eq!([1, 2, 3].map(|n| machine.target(cid(n))), [Some(3), None, None]);
+    assert_eq!(
+        [1, 2, 3].map(|n| machine.target(cid(n))),
+        [Some(3), None, None]
+    );
 }
 
 #[test]
@@ -92,8 +130,16 @@ fn holds_of_level_5_keep_their_copies_and_their_pending_updates() {
     machine.change(put(named("site", cid(1), None), Some(4)));
     machine.change(put(Entry::new("legal", cid(2)), Some(3)));
     machine.change(update(USER, cid(1), cid(2)));
-    let stored = machine.state.catalog().get(&EntryId::new(USER, cid(2))).unwrap().unwrap();
-    assert_eq!((stored.previous, stored.pool, stored.replaced.len()), (Some(cid(1)), None, 0));
+    let stored = machine
+        .state
+        .catalog()
+        .get(&EntryId::new(USER, cid(2)))
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        (stored.previous, stored.pool, stored.replaced.len()),
+        (Some(cid(1)), None, 0)
+    );
 
     machine.raise_level();
     for root in [cid(1), cid(2)] {
@@ -153,8 +199,21 @@ proptest! {
 }
 
 fn spread(root: Cid, parts: impl IntoIterator<Item = Cid>) -> Change {
-    let parts = parts.into_iter().map(|root| Part { root, first: 0, count: 1, bytes: 0 }).collect();
-    Change::Spread { root, parts, source: None, hold: None }
+    let parts = parts
+        .into_iter()
+        .map(|root| Part {
+            root,
+            first: 0,
+            count: 1,
+            bytes: 0,
+        })
+        .collect();
+    Change::Spread {
+        root,
+        parts,
+        source: None,
+        hold: None,
+    }
 }
 
 #[test]
@@ -165,19 +224,33 @@ fn parts_follow_the_strongest_pin_above_them_and_go_with_the_last() {
     machine.change(spread(cid(1), [cid(10), cid(11)]));
     machine.change(spread(cid(2), [cid(11), cid(12)]));
     machine.change(spread(cid(11), [cid(20)]));
-    assert_eq!([10, 12, 20].map(|part| machine.target(cid(part))), [Some(4), Some(3), Some(4)]);
-    assert_eq!(machine.state.catalog().pins_with(&cid(20)).unwrap(), [cid(1), cid(2)].into());
+    assert_eq!(
+        [10, 12, 20].map(|part| machine.target(cid(part))),
+        [Some(4), Some(3), Some(4)]
+    );
+    assert_eq!(
+        machine.state.catalog().pins_with(&cid(20)).unwrap(),
+        [cid(1), cid(2)].into()
+    );
 
     assert!(!machine.change(remove(&Owner::PartOf(cid(11)).to_string(), cid(20))));
     machine.change(remove(USER, cid(20)));
     machine.change(remove(USER, cid(1)));
-    assert_eq!([10, 12, 20].map(|part| machine.target(cid(part))), [None, Some(3), Some(3)]);
+    assert_eq!(
+        [10, 12, 20].map(|part| machine.target(cid(part))),
+        [None, Some(3), Some(3)]
+    );
 
     // A holder may cut a root that has been removed meanwhile.
     machine.change(remove(USER, cid(2)));
     machine.change(spread(cid(2), [cid(11)]));
     assert_eq!(machine.state.meta().unwrap().pins, 0);
-    assert!(KvTables(machine.kv).range(META, b"pin/", Some(b"pin0"), 1).unwrap().is_empty());
+    assert!(
+        KvTables(machine.kv)
+            .range(META, b"pin/", Some(b"pin0"), 1)
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -187,7 +260,10 @@ fn the_parts_of_a_huge_pin_are_released_in_several_entries() {
     machine.change(put(named("huge", cid(1), None), None));
     machine.change(spread(cid(1), (0..10).map(|branch| part(branch, 0))));
     for branch in 0..10 {
-        machine.change(spread(part(branch, 0), (1..=255).map(|leaf| part(branch, leaf))));
+        machine.change(spread(
+            part(branch, 0),
+            (1..=255).map(|leaf| part(branch, leaf)),
+        ));
     }
 
     machine.change(remove(USER, cid(1)));

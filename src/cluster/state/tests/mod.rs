@@ -17,7 +17,8 @@ use super::{
 };
 use crate::base::{Block, Cid, Codec, Hash, Keypair, Kind, NodeId, PeerId, Role};
 use crate::cluster::model::{
-    ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState, spec::MAX_LIFE_MS,
+    ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState,
+    spec::MAX_LIFE_MS,
 };
 use crate::store::{Batch, Durability, Kv, kv::MemoryKv};
 
@@ -28,12 +29,20 @@ fn cluster() -> ClusterId {
 }
 
 fn peer(n: u8) -> PeerId {
-    Keypair::ed25519_from_bytes([n; 32]).unwrap().public().to_peer_id()
+    Keypair::ed25519_from_bytes([n; 32])
+        .unwrap()
+        .public()
+        .to_peer_id()
 }
 
 fn member(n: u8, disk: u8, role: Role) -> MemberInfo {
     let addrs = vec!["/ip4/127.0.0.1/tcp/4001".parse().unwrap()];
-    MemberInfo { peer: peer(n), storage_id: [disk; 16], role, addrs }
+    MemberInfo {
+        peer: peer(n),
+        storage_id: [disk; 16],
+        role,
+        addrs,
+    }
 }
 
 fn spec(n: u8, not_after_ms: u64) -> TaskSpec {
@@ -50,7 +59,9 @@ fn spec(n: u8, not_after_ms: u64) -> TaskSpec {
 }
 
 fn cid(n: u8) -> Cid {
-    *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()
+    *Block::new(Codec::Raw, Hash::Sha2_256, vec![n])
+        .unwrap()
+        .cid()
 }
 
 struct TestMachine {
@@ -63,18 +74,37 @@ struct TestMachine {
 impl TestMachine {
     fn new() -> Self {
         let kv: Arc<dyn Kv> = Arc::new(MemoryKv::default());
-        TestMachine { state: StateReader::new(KvTables(kv.clone())), kv, index: 1, time_ms: START_MS }
+        TestMachine {
+            state: StateReader::new(KvTables(kv.clone())),
+            kv,
+            index: 1,
+            time_ms: START_MS,
+        }
     }
 
     fn founded() -> Self {
         let mut machine = TestMachine::new();
-        let found = Command::Found { cluster: cluster(), founder: member(1, 1, Role::Master) };
-        assert_eq!(machine.one(found), Reply::Admitted { node: FOUNDER, index: 2, duplicate: false });
+        let found = Command::Found {
+            cluster: cluster(),
+            founder: member(1, 1, Role::Master),
+        };
+        assert_eq!(
+            machine.one(found),
+            Reply::Admitted {
+                node: FOUNDER,
+                index: 2,
+                duplicate: false
+            }
+        );
         machine
     }
 
     fn entry(&mut self, requests: Vec<Request>) -> Applied {
-        let entry = Entry { time_ms: self.time_ms, proposer: FOUNDER, requests };
+        let entry = Entry {
+            time_ms: self.time_ms,
+            proposer: FOUNDER,
+            requests,
+        };
         self.index += 1;
         self.apply(self.index, &entry)
     }
@@ -103,7 +133,10 @@ impl TestMachine {
     }
 
     fn admit(&mut self, n: u8, disk: u8, role: Role) -> Reply {
-        self.one(Command::Admit { member: member(n, disk, role), token_id: [0; 16] })
+        self.one(Command::Admit {
+            member: member(n, disk, role),
+            token_id: [0; 16],
+        })
     }
 
     fn worker(&mut self, n: u8) -> NodeId {
@@ -117,12 +150,19 @@ impl TestMachine {
         let spec = spec(n, self.time_ms + 3_600_000);
         let task = spec.id();
         let reply = self.one(Command::Submit { task, spec });
-        assert!(matches!(reply, Reply::Task { id, .. } if id == task), "{reply:?}");
+        assert!(
+            matches!(reply, Reply::Task { id, .. } if id == task),
+            "{reply:?}"
+        );
         task
     }
 
     fn assign(&mut self, task: TaskId, node: NodeId, attempt: u32) -> Fence {
-        match self.one(Command::Assign { task, node, attempt }) {
+        match self.one(Command::Assign {
+            task,
+            node,
+            attempt,
+        }) {
             Reply::Assigned { fence, .. } => fence,
             other => panic!("{other:?}"),
         }
@@ -149,12 +189,28 @@ fn kind(reply: &Reply) -> Option<Kind> {
 #[test]
 fn founding_happens_once_and_first() {
     let mut machine = TestMachine::new();
-    assert_eq!(kind(&machine.admit(2, 2, Role::Worker)), Some(Kind::Conflict));
+    assert_eq!(
+        kind(&machine.admit(2, 2, Role::Worker)),
+        Some(Kind::Conflict)
+    );
     let mut machine = TestMachine::founded();
     assert_eq!(machine.state.cluster().unwrap(), Some(cluster()));
-    let again = Command::Found { cluster: cluster(), founder: member(1, 1, Role::Master) };
-    assert!(matches!(machine.one(again), Reply::Admitted { node: FOUNDER, duplicate: true, .. }));
-    let other = Command::Found { cluster: ClusterId([1; 32]), founder: member(2, 2, Role::Master) };
+    let again = Command::Found {
+        cluster: cluster(),
+        founder: member(1, 1, Role::Master),
+    };
+    assert!(matches!(
+        machine.one(again),
+        Reply::Admitted {
+            node: FOUNDER,
+            duplicate: true,
+            ..
+        }
+    ));
+    let other = Command::Found {
+        cluster: ClusterId([1; 32]),
+        founder: member(2, 2, Role::Master),
+    };
     assert_eq!(kind(&machine.one(other)), Some(Kind::Conflict));
 }
 
@@ -163,22 +219,62 @@ fn numbers_are_log_indexes_and_never_given_twice() {
     let mut machine = TestMachine::founded();
     let first = machine.admit(2, 2, Role::Worker);
     let node = NodeId::new(FIRST_EPOCH, machine.index);
-    assert_eq!(first, Reply::Admitted { node, index: machine.index, duplicate: false });
-    assert!(matches!(machine.admit(2, 2, Role::Worker), Reply::Admitted { node: n, duplicate: true, .. } if n == node));
-    assert_eq!(kind(&machine.admit(2, 2, Role::Master)), Some(Kind::Conflict));
-    assert_eq!(kind(&machine.admit(3, 3, Role::Leecher)), Some(Kind::Invalid));
+    assert_eq!(
+        first,
+        Reply::Admitted {
+            node,
+            index: machine.index,
+            duplicate: false
+        }
+    );
+    assert!(
+        matches!(machine.admit(2, 2, Role::Worker), Reply::Admitted { node: n, duplicate: true, .. } if n == node)
+    );
+    assert_eq!(
+        kind(&machine.admit(2, 2, Role::Master)),
+        Some(Kind::Conflict)
+    );
+    assert_eq!(
+        kind(&machine.admit(3, 3, Role::Leecher)),
+        Some(Kind::Invalid)
+    );
     // Another disk is another member, and the old one is removed.
-    let Reply::Admitted { node: wiped, duplicate: false, .. } = machine.admit(2, 99, Role::Worker) else { panic!() };
+    let Reply::Admitted {
+        node: wiped,
+        duplicate: false,
+        ..
+    } = machine.admit(2, 99, Role::Worker)
+    else {
+        panic!()
+    };
     assert_ne!(wiped, node);
     assert!(machine.state.is_removed(node).unwrap());
-    assert_eq!(machine.state.member_by_peer(&peer(2)).unwrap().unwrap().node, wiped);
+    assert_eq!(
+        machine
+            .state
+            .member_by_peer(&peer(2))
+            .unwrap()
+            .unwrap()
+            .node,
+        wiped
+    );
     // Removed and admitted again: a new number, although peer and disk are the same.
-    assert!(matches!(machine.one(Command::Remove { node: wiped }), Reply::Done { .. }));
+    assert!(matches!(
+        machine.one(Command::Remove { node: wiped }),
+        Reply::Done { .. }
+    ));
     assert!(machine.state.member_by_peer(&peer(2)).unwrap().is_none());
-    let Reply::Admitted { node: third, .. } = machine.admit(2, 99, Role::Worker) else { panic!() };
+    let Reply::Admitted { node: third, .. } = machine.admit(2, 99, Role::Worker) else {
+        panic!()
+    };
     assert!(third > wiped);
     // One admission per entry.
-    let admit = |n| Request::once(Command::Admit { member: member(n, n, Role::Worker), token_id: [0; 16] });
+    let admit = |n| {
+        Request::once(Command::Admit {
+            member: member(n, n, Role::Worker),
+            token_id: [0; 16],
+        })
+    };
     let applied = machine.entry(vec![admit(20), admit(21)]);
     assert!(matches!(applied.replies[0], Reply::Admitted { .. }));
     assert_eq!(kind(&applied.replies[1]), Some(Kind::Busy));
@@ -197,7 +293,12 @@ fn a_draining_member_is_still_draining_after_it_was_lost() {
     assert_eq!(state(&machine), MemberState::Draining);
     machine.one(Command::Undrain { node });
     assert_eq!(state(&machine), MemberState::Alive);
-    assert_eq!(kind(&machine.one(Command::Lost { node: NodeId::new(1, 9_999) })), Some(Kind::NotFound));
+    assert_eq!(
+        kind(&machine.one(Command::Lost {
+            node: NodeId::new(1, 9_999)
+        })),
+        Some(Kind::NotFound)
+    );
 }
 
 #[test]
@@ -206,23 +307,51 @@ fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
     let (a, b) = (machine.worker(2), machine.worker(3));
     let task = machine.submit(1);
     let first = machine.assign(task, a, 1);
-    assert!(matches!(machine.one(Command::Expire { leases: vec![(task, first)], tasks: vec![] }), Reply::Done { .. }));
+    assert!(matches!(
+        machine.one(Command::Expire {
+            leases: vec![(task, first)],
+            tasks: vec![]
+        }),
+        Reply::Done { .. }
+    ));
     assert_eq!(machine.state.task_tried(&task).unwrap(), [a]);
     let second = machine.assign(task, b, 2);
     assert!(second > first);
-    let success = |n| Outcome::Success { result: Some(cid(n)), bytes: 7 };
-    let complete = |fence, node, outcome| Command::Complete { task, fence, node, outcome, holders: vec![b, b] };
+    let success = |n| Outcome::Success {
+        result: Some(cid(n)),
+        bytes: 7,
+    };
+    let complete = |fence, node, outcome| Command::Complete {
+        task,
+        fence,
+        node,
+        outcome,
+        holders: vec![b, b],
+    };
     assert_eq!(machine.one(complete(first, a, success(1))), Reply::Stale);
     assert_eq!(machine.one(complete(second, a, success(1))), Reply::Stale);
     assert!(machine.state.pins(None, 10).unwrap().is_empty());
     let done = machine.one(complete(second, b, success(2)));
     let index = machine.index;
-    assert_eq!(done, Reply::Completed { task, state: TaskState::Completed, index });
+    assert_eq!(
+        done,
+        Reply::Completed {
+            task,
+            state: TaskState::Completed,
+            index
+        }
+    );
     let record = machine.state.task(&task).unwrap().unwrap();
-    assert_eq!((record.state, record.result, record.worker), (TaskState::Completed, Some(cid(2)), Some(peer(3))));
+    assert_eq!(
+        (record.state, record.result, record.worker),
+        (TaskState::Completed, Some(cid(2)), Some(peer(3)))
+    );
     let pins = machine.state.pins_of(&cid(2), 10).unwrap();
     assert_eq!(pins.len(), 1);
-    assert_eq!((pins[0].1.holders.as_slice(), pins[0].1.index), (&[b][..], index));
+    assert_eq!(
+        (pins[0].1.holders.as_slice(), pins[0].1.index),
+        (&[b][..], index)
+    );
     // A repeated report, as after a lost acknowledgement, gets the same reply. A different one is stale.
     assert_eq!(machine.one(complete(second, b, success(2))), done);
     assert_eq!(machine.one(complete(second, b, success(3))), Reply::Stale);
@@ -236,32 +365,76 @@ fn one_entry_may_accept_and_assign_a_task_but_assigns_it_once() {
     let both = |n: u8, node| {
         let spec = spec(n, START_MS + 3_600_000);
         let task = spec.id();
-        (task, vec![Command::Submit { task, spec }, Command::Assign { task, node, attempt: 1 }])
+        (
+            task,
+            vec![
+                Command::Submit { task, spec },
+                Command::Assign {
+                    task,
+                    node,
+                    attempt: 1,
+                },
+            ],
+        )
     };
     let once = |commands: Vec<Command>| commands.into_iter().map(Request::once).collect::<Vec<_>>();
     let (task, commands) = both(1, w1);
     let done = machine.entry(once(commands));
-    let fence = Fence { epoch: FIRST_EPOCH, index: machine.index };
-    let accepted = Reply::Task { id: task, index: machine.index, duplicate: false };
-    assert_eq!(done.replies, vec![accepted, Reply::Assigned { task, fence }]);
-    assert_eq!(done.events, vec![Event::TaskSubmitted { id: task }, Event::TaskAssigned { id: task, node: w1, fence }]);
+    let fence = Fence {
+        epoch: FIRST_EPOCH,
+        index: machine.index,
+    };
+    let accepted = Reply::Task {
+        id: task,
+        index: machine.index,
+        duplicate: false,
+    };
+    assert_eq!(
+        done.replies,
+        vec![accepted, Reply::Assigned { task, fence }]
+    );
+    assert_eq!(
+        done.events,
+        vec![
+            Event::TaskSubmitted { id: task },
+            Event::TaskAssigned {
+                id: task,
+                node: w1,
+                fence
+            }
+        ]
+    );
     // The same spec again, in its own entry and twice in one: the assignment stays.
     let (_, again) = both(1, w2);
     let done = machine.entry(once([again.clone(), again].concat()));
-    assert!(matches!(done.replies[0], Reply::Task { index, duplicate: true, .. } if index == fence.index));
-    assert_eq!((kind(&done.replies[1]), kind(&done.replies[3])), (Some(Kind::Conflict), Some(Kind::Conflict)));
+    assert!(
+        matches!(done.replies[0], Reply::Task { index, duplicate: true, .. } if index == fence.index)
+    );
+    assert_eq!(
+        (kind(&done.replies[1]), kind(&done.replies[3])),
+        (Some(Kind::Conflict), Some(Kind::Conflict))
+    );
     assert!(done.events.is_empty());
     // With a draining worker the task is accepted and stays pending; a refused spec is not assigned.
     machine.one(Command::Drain { node: w2 });
     let (task, commands) = both(2, w2);
     let done = machine.entry(once(commands));
-    assert_eq!((kind(&done.replies[0]), kind(&done.replies[1])), (None, Some(Kind::Conflict)));
-    assert_eq!(machine.state.task(&task).unwrap().unwrap().state, TaskState::Pending);
+    assert_eq!(
+        (kind(&done.replies[0]), kind(&done.replies[1])),
+        (None, Some(Kind::Conflict))
+    );
+    assert_eq!(
+        machine.state.task(&task).unwrap().unwrap().state,
+        TaskState::Pending
+    );
     assert_eq!(machine.assign(task, w1, 1).index, machine.index);
     machine.time_ms += 4_000_000;
     let (late, commands) = both(3, w1);
     let done = machine.entry(once(commands));
-    assert_eq!((kind(&done.replies[0]), kind(&done.replies[1])), (Some(Kind::Timeout), Some(Kind::NotFound)));
+    assert_eq!(
+        (kind(&done.replies[0]), kind(&done.replies[1])),
+        (Some(Kind::Timeout), Some(Kind::NotFound))
+    );
     assert_eq!(machine.state.task(&late).unwrap(), None);
 }
 
@@ -274,21 +447,58 @@ fn failures_are_retried_up_to_the_maximum_of_attempts() {
         task,
         fence,
         node: a,
-        outcome: Outcome::Failure { message: "é".repeat(2_000), retryable },
+        outcome: Outcome::Failure {
+            message: "é".repeat(2_000),
+            retryable,
+        },
         holders: vec![],
     };
     for attempt in 1..=MAX_ATTEMPTS {
         let fence = machine.assign(task, a, attempt);
-        let Reply::Completed { state, .. } = machine.one(fail(fence, true)) else { panic!() };
+        let Reply::Completed { state, .. } = machine.one(fail(fence, true)) else {
+            panic!()
+        };
         let last = attempt == MAX_ATTEMPTS;
-        assert_eq!(state, if last { TaskState::Failed } else { TaskState::Pending });
+        assert_eq!(
+            state,
+            if last {
+                TaskState::Failed
+            } else {
+                TaskState::Pending
+            }
+        );
     }
-    assert!(machine.state.task(&task).unwrap().unwrap().error.unwrap().len() <= 1024);
+    assert!(
+        machine
+            .state
+            .task(&task)
+            .unwrap()
+            .unwrap()
+            .error
+            .unwrap()
+            .len()
+            <= 1024
+    );
     let task = machine.submit(2);
     let fence = machine.assign(task, a, 1);
-    let fatal = Outcome::Failure { message: "no".into(), retryable: false };
-    let reply = machine.one(Command::Complete { task, fence, node: a, outcome: fatal, holders: vec![] });
-    assert!(matches!(reply, Reply::Completed { state: TaskState::Failed, .. }));
+    let fatal = Outcome::Failure {
+        message: "no".into(),
+        retryable: false,
+    };
+    let reply = machine.one(Command::Complete {
+        task,
+        fence,
+        node: a,
+        outcome: fatal,
+        holders: vec![],
+    });
+    assert!(matches!(
+        reply,
+        Reply::Completed {
+            state: TaskState::Failed,
+            ..
+        }
+    ));
     assert_eq!(machine.state.meta().unwrap().live_tasks, 0);
 }
 
@@ -296,26 +506,66 @@ fn failures_are_retried_up_to_the_maximum_of_attempts() {
 fn specs_expire_by_the_entrys_time_and_their_records_an_hour_later() {
     let mut machine = TestMachine::founded();
     let good = spec(1, START_MS + 1_000);
-    let submit = |spec: &TaskSpec| Command::Submit { task: spec.id(), spec: spec.clone() };
-    assert!(matches!(machine.one(submit(&good)), Reply::Task { duplicate: false, .. }));
-    assert!(matches!(machine.one(submit(&good)), Reply::Task { duplicate: true, .. }));
-    let forged = Command::Submit { task: good.id(), spec: spec(2, START_MS + 1_000) };
+    let submit = |spec: &TaskSpec| Command::Submit {
+        task: spec.id(),
+        spec: spec.clone(),
+    };
+    assert!(matches!(
+        machine.one(submit(&good)),
+        Reply::Task {
+            duplicate: false,
+            ..
+        }
+    ));
+    assert!(matches!(
+        machine.one(submit(&good)),
+        Reply::Task {
+            duplicate: true,
+            ..
+        }
+    ));
+    let forged = Command::Submit {
+        task: good.id(),
+        spec: spec(2, START_MS + 1_000),
+    };
     assert_eq!(kind(&machine.one(forged)), Some(Kind::Conflict));
-    let renamed = Command::Submit { task: TaskId([1; 32]), spec: spec(2, START_MS + 1_000) };
+    let renamed = Command::Submit {
+        task: TaskId([1; 32]),
+        spec: spec(2, START_MS + 1_000),
+    };
     assert_eq!(kind(&machine.one(renamed)), Some(Kind::Invalid));
-    assert_eq!(kind(&machine.one(submit(&spec(3, START_MS)))), Some(Kind::Timeout));
-    assert_eq!(kind(&machine.one(submit(&spec(3, START_MS + 2 * MAX_LIFE_MS)))), Some(Kind::Invalid));
-    let foreign = TaskSpec { cluster: ClusterId([3; 32]), ..spec(4, START_MS + 1_000) };
+    assert_eq!(
+        kind(&machine.one(submit(&spec(3, START_MS)))),
+        Some(Kind::Timeout)
+    );
+    assert_eq!(
+        kind(&machine.one(submit(&spec(3, START_MS + 2 * MAX_LIFE_MS)))),
+        Some(Kind::Invalid)
+    );
+    let foreign = TaskSpec {
+        cluster: ClusterId([3; 32]),
+        ..spec(4, START_MS + 1_000)
+    };
     assert_eq!(kind(&machine.one(submit(&foreign))), Some(Kind::Invalid));
     // After its deadline the task ends; an hour later its record may be removed, and the spec is refused as expired.
     machine.time_ms = START_MS + 1_000;
-    machine.one(Command::Expire { leases: vec![], tasks: vec![good.id()] });
-    assert_eq!(machine.state.task(&good.id()).unwrap().unwrap().state, TaskState::TimedOut);
+    machine.one(Command::Expire {
+        leases: vec![],
+        tasks: vec![good.id()],
+    });
+    assert_eq!(
+        machine.state.task(&good.id()).unwrap().unwrap().state,
+        TaskState::TimedOut
+    );
     machine.time_ms = START_MS + 1_000 + TASK_KEPT_MS;
-    machine.one(Command::ForgetTasks { before_ms: u64::MAX });
+    machine.one(Command::ForgetTasks {
+        before_ms: u64::MAX,
+    });
     assert!(machine.state.task(&good.id()).unwrap().is_some());
     machine.time_ms += 1;
-    machine.one(Command::ForgetTasks { before_ms: u64::MAX });
+    machine.one(Command::ForgetTasks {
+        before_ms: u64::MAX,
+    });
     assert!(machine.state.task(&good.id()).unwrap().is_none());
     assert!(machine.state.tasks(None, None, 10).unwrap().is_empty());
     assert_eq!(kind(&machine.one(submit(&good))), Some(Kind::Timeout));
@@ -328,15 +578,32 @@ fn only_expired_task_records_are_removed_with_the_pins_of_their_results() {
     let node = machine.worker(2);
     let kept = machine.submit(1);
     let fence = machine.assign(kept, node, 1);
-    let outcome = Outcome::Success { result: Some(cid(1)), bytes: 1 };
-    machine.one(Command::Complete { task: kept, fence, node, outcome, holders: vec![node] });
+    let outcome = Outcome::Success {
+        result: Some(cid(1)),
+        bytes: 1,
+    };
+    machine.one(Command::Complete {
+        task: kept,
+        fence,
+        node,
+        outcome,
+        holders: vec![node],
+    });
     let specs: Vec<TaskSpec> = (1..=1_500).map(|i| spec(2, START_MS + i)).collect();
     for specs in specs.chunks(500) {
-        let submit = |spec: &TaskSpec| Request::once(Command::Submit { task: spec.id(), spec: spec.clone() });
+        let submit = |spec: &TaskSpec| {
+            Request::once(Command::Submit {
+                task: spec.id(),
+                spec: spec.clone(),
+            })
+        };
         machine.entry(specs.iter().map(submit).collect());
     }
     machine.time_ms = START_MS + 1_500;
-    machine.one(Command::Expire { leases: vec![], tasks: specs.iter().map(TaskSpec::id).collect() });
+    machine.one(Command::Expire {
+        leases: vec![],
+        tasks: specs.iter().map(TaskSpec::id).collect(),
+    });
     let forget = |machine: &mut TestMachine| {
         let mut entries = 0;
         loop {
@@ -373,12 +640,23 @@ fn the_states_time_never_goes_back() {
 #[test]
 fn numbered_requests_are_applied_once() {
     let mut machine = TestMachine::founded();
-    let set = |value: &str| Command::SetSetting { key: "k".into(), value: value.into(), expect: None };
-    let numbered = |sequence, command| Request { client: [7; 16], sequence, command };
+    let set = |value: &str| Command::SetSetting {
+        key: "k".into(),
+        value: value.into(),
+        expect: None,
+    };
+    let numbered = |sequence, command| Request {
+        client: [7; 16],
+        sequence,
+        command,
+    };
     let first = machine.entry(vec![numbered(1, set("a"))]).replies.remove(0);
     machine.entry(vec![numbered(2, set("b"))]);
     // The first request again gets the stored reply, and "b" stays.
-    assert_eq!(machine.entry(vec![numbered(1, set("a"))]).replies.remove(0), first);
+    assert_eq!(
+        machine.entry(vec![numbered(1, set("a"))]).replies.remove(0),
+        first
+    );
     assert_eq!(machine.state.setting("k").unwrap().unwrap().value, "b");
     let misused = machine.entry(vec![numbered(1, set("c"))]).replies.remove(0);
     assert_eq!(kind(&misused), Some(Kind::Conflict));
@@ -387,31 +665,66 @@ fn numbered_requests_are_applied_once() {
     assert_eq!(twice.replies[0], twice.replies[1]);
     assert_eq!(twice.events.len(), 1);
     // A refusal is not stored.
-    let stale = Command::SetSetting { key: "k".into(), value: "e".into(), expect: Some(1) };
-    assert_eq!(kind(&machine.entry(vec![numbered(4, stale)]).replies[0]), Some(Kind::Conflict));
-    assert!(matches!(machine.entry(vec![numbered(4, set("f"))]).replies[0], Reply::Setting { .. }));
+    let stale = Command::SetSetting {
+        key: "k".into(),
+        value: "e".into(),
+        expect: Some(1),
+    };
+    assert_eq!(
+        kind(&machine.entry(vec![numbered(4, stale)]).replies[0]),
+        Some(Kind::Conflict)
+    );
+    assert!(matches!(
+        machine.entry(vec![numbered(4, set("f"))]).replies[0],
+        Reply::Setting { .. }
+    ));
     // A command removes old replies.
     machine.time_ms += 2 * TASK_KEPT_MS;
-    machine.one(Command::ForgetReplies { before_ms: u64::MAX });
+    machine.one(Command::ForgetReplies {
+        before_ms: u64::MAX,
+    });
     assert_eq!(machine.state.meta().unwrap().replies, 0);
-    let rest: Vec<_> = machine.rows().into_iter().filter(|r| r.0 == REPLIES || r.0 == REPLY_TIMES).collect();
+    let rest: Vec<_> = machine
+        .rows()
+        .into_iter()
+        .filter(|r| r.0 == REPLIES || r.0 == REPLY_TIMES)
+        .collect();
     assert!(rest.is_empty());
 }
 
 #[test]
 fn pins_change_all_or_none() {
     let mut machine = TestMachine::founded();
-    let put = |n: u8, c: u8| PinChange::Put { id: PinId([n; 32]), cid: cid(c), holders: vec![FOUNDER, NodeId(5)] };
+    let put = |n: u8, c: u8| PinChange::Put {
+        id: PinId([n; 32]),
+        cid: cid(c),
+        holders: vec![FOUNDER, NodeId(5)],
+    };
     let batch = |changes| Command::PinBatch { changes };
-    assert!(matches!(machine.one(batch(vec![put(1, 1), put(2, 1)])), Reply::Done { .. }));
-    let missing = PinChange::Holders { id: PinId([9; 32]), holders: vec![] };
+    assert!(matches!(
+        machine.one(batch(vec![put(1, 1), put(2, 1)])),
+        Reply::Done { .. }
+    ));
+    let missing = PinChange::Holders {
+        id: PinId([9; 32]),
+        holders: vec![],
+    };
     assert_eq!(
-        kind(&machine.one(batch(vec![PinChange::Remove { id: PinId([1; 32]) }, missing]))),
+        kind(&machine.one(batch(vec![
+            PinChange::Remove { id: PinId([1; 32]) },
+            missing
+        ]))),
         Some(Kind::NotFound)
     );
     assert_eq!(machine.state.pins_of(&cid(1), 10).unwrap().len(), 2);
-    assert_eq!(machine.state.pin(&PinId([1; 32])).unwrap().unwrap().holders, [FOUNDER]);
-    machine.one(batch(vec![put(1, 2), PinChange::Remove { id: PinId([2; 32]) }]));
+    assert_eq!(
+        machine.state.pin(&PinId([1; 32])).unwrap().unwrap().holders,
+        [FOUNDER]
+    );
+    machine.one(batch(vec![
+        put(1, 2),
+        PinChange::Remove { id: PinId([2; 32]) },
+    ]));
     assert!(machine.state.pins_of(&cid(1), 10).unwrap().is_empty());
     assert_eq!(machine.state.pins_of(&cid(2), 10).unwrap().len(), 1);
     assert_eq!(machine.state.meta().unwrap().pins, 1);
@@ -422,18 +735,32 @@ fn a_pin_is_superseded_only_by_one_that_is_still_newer() {
     let mut machine = TestMachine::founded();
     machine.raise_level();
     let [old, new] = [1, 2].map(|n| PinId([n; 32]));
-    let put = |id| PinChange::Put { id, cid: cid(1), holders: Vec::new() };
+    let put = |id| PinChange::Put {
+        id,
+        cid: cid(1),
+        holders: Vec::new(),
+    };
     // The changes that users make between the leader's decision and its log entry, and the pins that remain.
-    for (meanwhile, left) in
-        [(vec![], vec![new]), (vec![put(old)], vec![old, new]), (vec![PinChange::Remove { id: new }], vec![old])]
-    {
+    for (meanwhile, left) in [
+        (vec![], vec![new]),
+        (vec![put(old)], vec![old, new]),
+        (vec![PinChange::Remove { id: new }], vec![old]),
+    ] {
         for changes in [vec![put(old)], vec![put(new)], meanwhile] {
             machine.one(Command::PinBatch { changes });
         }
         let before = machine.state.pins(None, 9).unwrap();
-        machine.one(Command::Supersede { pins: vec![(old, new)] });
-        let unchanged: Vec<_> = before.into_iter().filter(|(id, _)| left.contains(id)).collect();
-        assert_eq!((unchanged.len(), machine.state.pins(None, 9).unwrap()), (left.len(), unchanged));
+        machine.one(Command::Supersede {
+            pins: vec![(old, new)],
+        });
+        let unchanged: Vec<_> = before
+            .into_iter()
+            .filter(|(id, _)| left.contains(id))
+            .collect();
+        assert_eq!(
+            (unchanged.len(), machine.state.pins(None, 9).unwrap()),
+            (left.len(), unchanged)
+        );
     }
 }
 
@@ -452,7 +779,11 @@ fn a_command_of_a_newer_version_stops_the_node() {
         command: Vec<u8>,
     }
     let command = crate::base::cbor::to_vec(&Newer::Dance { steps: 3 });
-    let bytes = crate::base::cbor::to_vec(&Raw { client: [0; 16], sequence: 0, command });
+    let bytes = crate::base::cbor::to_vec(&Raw {
+        client: [0; 16],
+        sequence: 0,
+        command,
+    });
     let request: Request = crate::base::cbor::from_slice(&bytes, 1_000).unwrap();
     assert!(matches!(request.command, Command::Unknown(_)));
     assert_eq!(crate::base::cbor::to_vec(&request), bytes);
@@ -460,7 +791,11 @@ fn a_command_of_a_newer_version_stops_the_node() {
     let before = machine.rows();
     let tables = KvTables(machine.kv.clone());
     let requests = vec![Request::once(Command::Noop { payload: vec![] }), request];
-    let entry = Entry { time_ms: START_MS, proposer: FOUNDER, requests };
+    let entry = Entry {
+        time_ms: START_MS,
+        proposer: FOUNDER,
+        requests,
+    };
     let stopped = apply(&mut Overlay::new(&tables), 9, &entry);
     assert!(matches!(stopped, Err(StateError::Newer { index: 9, .. })));
     assert_eq!(machine.rows(), before);
@@ -469,9 +804,15 @@ fn a_command_of_a_newer_version_stops_the_node() {
 #[test]
 fn limits_hold() {
     let mut machine = TestMachine::founded();
-    let large = Command::Noop { payload: vec![0; MAX_NOOP_BYTES + 1] };
+    let large = Command::Noop {
+        payload: vec![0; MAX_NOOP_BYTES + 1],
+    };
     assert_eq!(kind(&machine.one(large)), Some(Kind::Invalid));
-    let long = Command::SetSetting { key: "k".into(), value: "v".repeat(5_000), expect: None };
+    let long = Command::SetSetting {
+        key: "k".into(),
+        value: "v".repeat(5_000),
+        expect: None,
+    };
     assert_eq!(kind(&machine.one(long)), Some(Kind::Invalid));
     let tables = KvTables(machine.kv.clone());
     let mut meta = machine.state.meta().unwrap();
@@ -482,7 +823,13 @@ fn limits_hold() {
     tables::fill(&mut batch, view.into_changes());
     machine.kv.commit(batch, Durability::Lazy).unwrap();
     let spec = spec(1, START_MS + 1_000);
-    assert_eq!(kind(&machine.one(Command::Submit { task: spec.id(), spec })), Some(Kind::Busy));
+    assert_eq!(
+        kind(&machine.one(Command::Submit {
+            task: spec.id(),
+            spec
+        })),
+        Some(Kind::Busy)
+    );
 }
 
 /// The first release does not know the parameter, and all masters must apply an entry alike.
@@ -490,7 +837,14 @@ fn limits_hold() {
 fn the_needs_of_a_logged_task_are_not_checked() {
     let mut machine = TestMachine::founded();
     let mut spec = spec(1, START_MS + 1_000);
-    spec.params.insert("ipfs-kit.needs".into(), "memory=8GiB".into());
+    spec.params
+        .insert("ipfs-kit.needs".into(), "memory=8GiB".into());
     assert!(spec.check_shape().is_err());
-    assert_eq!(kind(&machine.one(Command::Submit { task: spec.id(), spec })), None);
+    assert_eq!(
+        kind(&machine.one(Command::Submit {
+            task: spec.id(),
+            spec
+        })),
+        None
+    );
 }

@@ -14,10 +14,23 @@ fn a_cached_row_is_visible_only_while_the_tables_have_it() {
         record.map(|record| record.state)
     };
 
-    let requests = vec![Request::once(Command::Assign { task, node: worker, attempt: 1 })];
+    let requests = vec![Request::once(Command::Assign {
+        task,
+        node: worker,
+        attempt: 1,
+    })];
     let mut view = Overlay::with_cache(&tables, cache);
     machine.index += 1;
-    apply(&mut view, machine.index, &Entry { time_ms: START_MS, proposer: FOUNDER, requests }).unwrap();
+    apply(
+        &mut view,
+        machine.index,
+        &Entry {
+            time_ms: START_MS,
+            proposer: FOUNDER,
+            requests,
+        },
+    )
+    .unwrap();
     assert_eq!(state(), Some(TaskState::Pending), "before the commit");
     let mut batch = Batch::new();
     tables::fill(&mut batch, view.into_changes());
@@ -28,7 +41,9 @@ fn a_cached_row_is_visible_only_while_the_tables_have_it() {
     machine.one(Command::Cancel { task });
     assert_eq!(state(), Some(TaskState::Cancelled));
     machine.time_ms += 3 * TASK_KEPT_MS;
-    machine.one(Command::ForgetTasks { before_ms: machine.time_ms });
+    machine.one(Command::ForgetTasks {
+        before_ms: machine.time_ms,
+    });
     assert_eq!(state(), None);
 }
 
@@ -42,18 +57,49 @@ fn a_spec_is_written_once_beside_older_rows_and_deleted_with_its_task() {
 
     let tables = KvTables(machine.kv.clone());
     for (task, has_spec) in [(old, true), (new, false)] {
-        let requests = vec![Request::once(Command::Assign { task, node: worker, attempt: 1 })];
+        let requests = vec![Request::once(Command::Assign {
+            task,
+            node: worker,
+            attempt: 1,
+        })];
         let mut view = Overlay::new(&tables);
-        apply(&mut view, machine.index + 1, &Entry { time_ms: START_MS, proposer: FOUNDER, requests }).unwrap();
-        let written: Vec<u8> = view.into_changes().into_iter().filter_map(|(_, _, value)| value).flatten().collect();
+        apply(
+            &mut view,
+            machine.index + 1,
+            &Entry {
+                time_ms: START_MS,
+                proposer: FOUNDER,
+                requests,
+            },
+        )
+        .unwrap();
+        let written: Vec<u8> = view
+            .into_changes()
+            .into_iter()
+            .filter_map(|(_, _, value)| value)
+            .flatten()
+            .collect();
         assert_eq!(written.windows(4).any(|bytes| bytes == b"noop"), has_spec);
         machine.one(Command::Cancel { task });
     }
 
-    let listed: Vec<TaskId> = machine.state.tasks(None, None, 2).unwrap().iter().map(|task| task.spec.id()).collect();
+    let listed: Vec<TaskId> = machine
+        .state
+        .tasks(None, None, 2)
+        .unwrap()
+        .iter()
+        .map(|task| task.spec.id())
+        .collect();
     assert_eq!(listed, [old.min(new), old.max(new)]);
 
     machine.time_ms += 3 * TASK_KEPT_MS;
-    machine.one(Command::ForgetTasks { before_ms: machine.time_ms });
-    assert!(machine.rows().iter().all(|(table, ..)| !table.starts_with("task")));
+    machine.one(Command::ForgetTasks {
+        before_ms: machine.time_ms,
+    });
+    assert!(
+        machine
+            .rows()
+            .iter()
+            .all(|(table, ..)| !table.starts_with("task"))
+    );
 }

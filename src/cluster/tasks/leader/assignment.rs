@@ -19,23 +19,37 @@ impl Leader {
             self.prefetch.bulk_submitted(boot_ms());
         }
         let node = self.choose_idle_member(&task, &spec);
-        let (author, audience) = (spec.author, self.audiences.get(&task).copied().unwrap_or_default());
+        let (author, audience) = (
+            spec.author,
+            self.audiences.get(&task).copied().unwrap_or_default(),
+        );
         if let Some(node) = node {
             self.reserve(task, node, &spec);
         }
         let mut commands = vec![Command::Submit { task, spec }];
         if let Some(node) = node {
             self.pending.in_flight.insert(task, node);
-            commands.push(Command::Assign { task, node, attempt: 1 });
+            commands.push(Command::Assign {
+                task,
+                node,
+                attempt: 1,
+            });
         }
-        let submission = Submission { task, author, audience, placed: node.is_some(), answer };
+        let submission = Submission {
+            task,
+            author,
+            audience,
+            placed: node.is_some(),
+            answer,
+        };
         let proposal = self.propose(commands);
         self.start(async move { Completion::Submitted(submission, proposal.await) });
     }
 
     /// A free member for a new task, if the queue is empty and the task has no input.
     fn choose_idle_member(&mut self, task: &TaskId, spec: &TaskSpec) -> Option<NodeId> {
-        let known = self.pending.in_flight.contains_key(task) || self.pending.keys.contains_key(task);
+        let known =
+            self.pending.in_flight.contains_key(task) || self.pending.keys.contains_key(task);
         if !self.ready || known || spec.near().is_some() || !self.pending.queue.is_empty() {
             return None;
         }
@@ -44,8 +58,18 @@ impl Leader {
 
     /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the assignment failed,
     /// the task is queued.
-    pub(super) fn submitted(&mut self, submission: Submission, replies: Result<Vec<Reply>, ProposeError>) {
-        let Submission { task, author, audience, placed, answer } = submission;
+    pub(super) fn submitted(
+        &mut self,
+        submission: Submission,
+        replies: Result<Vec<Reply>, ProposeError>,
+    ) {
+        let Submission {
+            task,
+            author,
+            audience,
+            placed,
+            answer,
+        } = submission;
         let mut replies = replies.map(Vec::into_iter);
         let reply = match &mut replies {
             Ok(replies) => replies.next().ok_or(ProposeError::Timeout),
@@ -62,9 +86,17 @@ impl Leader {
             // A submitter that no longer waits submits again.
             (Some(answer), reply) => drop(answer.send(reply)),
             (None, Ok(Reply::Task { id, index, .. })) => {
-                self.receipt(audience, ReceiptBody::Accepted { task: id, log_index: index });
+                self.receipt(
+                    audience,
+                    ReceiptBody::Accepted {
+                        task: id,
+                        log_index: index,
+                    },
+                );
             }
-            (None, Ok(Reply::Refused { kind, message })) => self.refuse_spec(author, task, kind, &message),
+            (None, Ok(Reply::Refused { kind, message })) => {
+                self.refuse_spec(author, task, kind, &message)
+            }
             (None, Ok(_)) => {}
             (None, Err(e)) => tracing::debug!(%task, "a spec was not proposed: {e}"),
         }
@@ -72,7 +104,11 @@ impl Leader {
 
     /// Queries holders and chooses workers for the queued tasks, then proposes the assignments.
     pub fn assign_pending(&mut self) {
-        if !self.ready || self.pending.queue.is_empty() || self.sessions.is_empty() || !self.raft.has_majority() {
+        if !self.ready
+            || self.pending.queue.is_empty()
+            || self.sessions.is_empty()
+            || !self.raft.has_majority()
+        {
             return;
         }
         let chosen = self.run_round(boot_ms());
@@ -86,14 +122,22 @@ impl Leader {
         let tasks: Vec<TaskId> = chosen.iter().map(|(task, ..)| *task).collect();
         let mut commands = Vec::with_capacity(chosen.len());
         for (task, node, attempt) in chosen {
-            commands.push(Command::Assign { task, node, attempt });
+            commands.push(Command::Assign {
+                task,
+                node,
+                attempt,
+            });
         }
         let proposal = self.propose(commands);
         self.start(async move { Completion::Assigned(tasks, proposal.await) });
     }
 
     /// A proposal of assignments ended. Log events announce those that succeeded; the other tasks are queued again.
-    pub(super) fn assigned(&mut self, tasks: Vec<TaskId>, replies: Result<Vec<Reply>, ProposeError>) {
+    pub(super) fn assigned(
+        &mut self,
+        tasks: Vec<TaskId>,
+        replies: Result<Vec<Reply>, ProposeError>,
+    ) {
         let replies = match replies {
             Ok(replies) => replies,
             Err(e) => {
@@ -131,18 +175,36 @@ mod tests {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
         let link = master.cluster.link().unwrap();
-        let submitted = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, Duration::from_secs(60));
+        let submitted = master.cluster.submit(
+            "noop",
+            None,
+            BTreeMap::new(),
+            Via::Direct,
+            Duration::from_secs(60),
+        );
         let ended = submitted.await.unwrap().id;
-        link.propose_one(Command::Cancel { task: ended }, Duration::from_secs(60)).await.unwrap();
+        link.propose_one(Command::Cancel { task: ended }, Duration::from_secs(60))
+            .await
+            .unwrap();
 
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
         let (submitting, node) = (TaskId([2; 32]), NodeId::new(1, 9));
-        leader.reservations.reserve(ended, node, "noop", Default::default());
-        leader.leases().grant(ended, Fence { epoch: 1, index: 5 }, node, boot_ms());
+        leader
+            .reservations
+            .reserve(ended, node, "noop", Default::default());
+        leader
+            .leases()
+            .grant(ended, Fence { epoch: 1, index: 5 }, node, boot_ms());
         leader.pending.in_flight = HashMap::from([(ended, node), (submitting, node)]);
         leader.reload();
-        assert_eq!((leader.leases().len(), leader.reservations.load(node)), (0, 0));
-        assert_eq!(leader.pending.in_flight, HashMap::from([(submitting, node)]));
+        assert_eq!(
+            (leader.leases().len(), leader.reservations.load(node)),
+            (0, 0)
+        );
+        assert_eq!(
+            leader.pending.in_flight,
+            HashMap::from([(submitting, node)])
+        );
         drop(leader);
         master.stop().await;
     }

@@ -32,7 +32,9 @@ impl Leader {
 
     /// Whether a connected worker that is not drained runs this kind.
     pub(super) fn runs_on_workers(&self, kind: &str) -> bool {
-        self.view.offering(Role::Worker, kind).any(|node| !self.draining.contains(&node))
+        self.view
+            .offering(Role::Worker, kind)
+            .any(|node| !self.draining.contains(&node))
     }
 
     /// The role that gets tasks of this kind: masters only while no worker runs it and none is returning.
@@ -40,7 +42,11 @@ impl Leader {
         let on_masters = !self.runs_on_workers(kind)
             && self.view.is_offered_by(Role::Master, kind)
             && self.absent_workers(now) != AbsentWorkers::Returning;
-        if on_masters { Role::Master } else { Role::Worker }
+        if on_masters {
+            Role::Master
+        } else {
+            Role::Worker
+        }
     }
 
     /// Whether a member may get new tasks.
@@ -59,19 +65,35 @@ impl Leader {
     /// Whether a worker without a session was heard or admitted lately.
     pub(super) fn is_returning(&self, node: NodeId, now: u64) -> bool {
         self.view.expected.contains(&node)
-            && self.view.workers.get(&node).is_some_and(|worker| worker.state == MemberState::Alive)
+            && self
+                .view
+                .workers
+                .get(&node)
+                .is_some_and(|worker| worker.state == MemberState::Alive)
             && !self.stopped.contains(&node)
             && self.members.health(node, now) == MemberHealth::Alive
     }
 
     /// Stops expecting the workers that have not returned in time.
     pub(super) fn check_returning(&mut self, now: u64) {
-        self.view.expected = self.view.expected.iter().copied().filter(|node| self.is_returning(*node, now)).collect();
+        self.view.expected = self
+            .view
+            .expected
+            .iter()
+            .copied()
+            .filter(|node| self.is_returning(*node, now))
+            .collect();
     }
 
     /// Whether admitted workers lack a session.
     pub(super) fn absent_workers(&self, now: u64) -> AbsentWorkers {
-        if !self.ready || self.view.expected.iter().any(|node| self.is_returning(*node, now)) {
+        if !self.ready
+            || self
+                .view
+                .expected
+                .iter()
+                .any(|node| self.is_returning(*node, now))
+        {
             AbsentWorkers::Returning
         } else if self.view.absent.is_empty() {
             AbsentWorkers::None
@@ -83,7 +105,9 @@ impl Leader {
     /// The kinds that members reported to this leader, offline members included.
     pub(super) fn known_kinds(&self) -> Vec<String> {
         let own = self.data.kinds();
-        let names: BTreeSet<&str> = kind_names(&own).chain(self.view.kinds.keys().map(String::as_str)).collect();
+        let names: BTreeSet<&str> = kind_names(&own)
+            .chain(self.view.kinds.keys().map(String::as_str))
+            .collect();
         names.into_iter().map(str::to_owned).collect()
     }
 
@@ -104,7 +128,9 @@ impl Leader {
     /// Fails an accepted task that no member runs: this master assigns it to itself, so that the log records the
     /// reason.
     pub(super) fn refuse(&mut self, record: &TaskRecord, why: String) -> bool {
-        let Some(node) = self.link.node.filter(|node| !self.draining.contains(node)) else { return false };
+        let Some(node) = self.link.node.filter(|node| !self.draining.contains(node)) else {
+            return false;
+        };
         if self.work() >= MAX_WORK / 2 {
             return false;
         }
@@ -113,10 +139,26 @@ impl Leader {
         self.start(async move {
             let one = |command| raft.propose(vec![Request::once(command)]);
             let failing = async {
-                if let Some(Reply::Assigned { fence, .. }) = one(Command::Assign { task, node, attempt }).await?.first()
+                if let Some(Reply::Assigned { fence, .. }) = one(Command::Assign {
+                    task,
+                    node,
+                    attempt,
+                })
+                .await?
+                .first()
                 {
-                    let outcome = Outcome::Failure { message: why, retryable: false };
-                    one(Command::Complete { task, fence: *fence, node, outcome, holders: Vec::new() }).await?;
+                    let outcome = Outcome::Failure {
+                        message: why,
+                        retryable: false,
+                    };
+                    one(Command::Complete {
+                        task,
+                        fence: *fence,
+                        node,
+                        outcome,
+                        holders: Vec::new(),
+                    })
+                    .await?;
                 }
                 Ok::<_, crate::cluster::raft::ProposeError>(())
             };

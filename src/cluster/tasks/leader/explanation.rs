@@ -15,17 +15,21 @@ const MAX_MEMBERS: usize = 1_000;
 impl Leader {
     /// Why a task runs where it does, or why nowhere; `None` when there is no such task.
     pub(super) fn explain(&mut self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
-        let Some(record) = self.raft.state().task(task)? else { return Ok(None) };
+        let Some(record) = self.raft.state().task(task)? else {
+            return Ok(None);
+        };
         let mut members = Vec::new();
         let reason = match (record.state, record.worker) {
             (TaskState::Pending, _) => {
                 members = self.fits(&record)?;
-                self.pending_reason(task).unwrap_or_else(|| "it is about to be assigned".into())
+                self.pending_reason(task)
+                    .unwrap_or_else(|| "it is about to be assigned".into())
             }
             (TaskState::Assigned | TaskState::Running, Some(worker)) => {
                 let (attempt, choice) = (record.attempts, self.choice(&record));
-                let slots =
-                    record.node.and_then(|node| Some((self.leases().load(node), self.sessions.get(&node)?.capacity)));
+                let slots = record.node.and_then(|node| {
+                    Some((self.leases().load(node), self.sessions.get(&node)?.capacity))
+                });
                 match slots.filter(|(load, slots)| load > slots) {
                     Some((load, slots)) => format!(
                         "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, {slots} at a time): {choice}"
@@ -34,23 +38,44 @@ impl Leader {
                 }
             }
             (state, worker) => {
-                let ran = worker.map_or("no member ran it".into(), |worker| format!("{worker} ran its last attempt"));
-                let error = record.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
-                format!("it is {state} after {} attempts; {ran}{error}", record.attempts)
+                let ran = worker.map_or("no member ran it".into(), |worker| {
+                    format!("{worker} ran its last attempt")
+                });
+                let error = record
+                    .error
+                    .as_ref()
+                    .map(|error| format!("; {error}"))
+                    .unwrap_or_default();
+                format!(
+                    "it is {state} after {} attempts; {ran}{error}",
+                    record.attempts
+                )
             }
         };
         let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
-        let reason = format!("{reason}. Accepted {accepted}; {} since {changed}", record.state);
+        let reason = format!(
+            "{reason}. Accepted {accepted}; {} since {changed}",
+            record.state
+        );
         let failures = self.raft.state().task_failures(task)?;
-        Ok(Some(TaskExplanation { state: record.state, reason, members, failures }))
+        Ok(Some(TaskExplanation {
+            state: record.state,
+            reason,
+            members,
+            failures,
+        }))
     }
 
     /// Why the member that runs the task was chosen.
     fn choice(&self, record: &TaskRecord) -> &'static str {
         match self.pending.was_held(&record.id) {
             Some(true) => "it stores the input, and had the lowest load of the members that do",
-            Some(false) => "no member with a free slot stored the input, and it had the lowest load",
-            None if record.spec.input.is_none() => "it had the lowest load of the members that run this kind",
+            Some(false) => {
+                "no member with a free slot stored the input, and it had the lowest load"
+            }
+            None if record.spec.input.is_none() => {
+                "it had the lowest load of the members that run this kind"
+            }
             None => "an earlier leader chose it",
         }
     }
@@ -90,7 +115,9 @@ impl Leader {
             }
             let again = match tried.contains(&member.node) {
                 true => ", but an attempt failed there",
-                false if self.reliability.is_unreliable(member.node, now) => ", but its last attempts at tasks failed",
+                false if self.reliability.is_unreliable(member.node, now) => {
+                    ", but its last attempts at tasks failed"
+                }
                 false => "",
             };
             match load < capacity {
@@ -99,7 +126,11 @@ impl Leader {
             }
         };
         let members = self.raft.state().members()?;
-        let fit = |member: &Member| MemberFit { peer: member.peer, role: member.role, note: note(member) };
+        let fit = |member: &Member| MemberFit {
+            peer: member.peer,
+            role: member.role,
+            note: note(member),
+        };
         Ok(members.iter().take(MAX_MEMBERS).map(fit).collect())
     }
 }

@@ -19,7 +19,11 @@ const ANNOUNCE_MS: u64 = 4_000;
 
 impl Leader {
     /// The members that would run an author's tasks of a kind, with their capacities.
-    pub(super) fn runners(&self, kind: &str, author: PeerId) -> Result<Vec<(PeerId, u32)>, ClusterError> {
+    pub(super) fn runners(
+        &self,
+        kind: &str,
+        author: PeerId,
+    ) -> Result<Vec<(PeerId, u32)>, ClusterError> {
         let (now, is_sent) = (boot_ms(), kind == SENT_KIND);
         let missing = self.absent_workers(now);
         if let Some(why) = self.refusal(kind).filter(|_| !is_sent) {
@@ -33,9 +37,16 @@ impl Leader {
         {
             return Err(refused(Kind::Denied, handlers::not_allowed(author)));
         }
-        let open = self.view.offering(self.role_for(kind, now), kind).filter(|node| self.is_open(*node, now));
-        let able = open.filter_map(|node| self.sessions.get(&node)).filter(|session| is_allowed(&session.kinds));
-        Ok(able.map(|session| (session.peer, session.capacity)).collect())
+        let open = self
+            .view
+            .offering(self.role_for(kind, now), kind)
+            .filter(|node| self.is_open(*node, now));
+        let able = open
+            .filter_map(|node| self.sessions.get(&node))
+            .filter(|session| is_allowed(&session.kinds));
+        Ok(able
+            .map(|session| (session.peer, session.capacity))
+            .collect())
     }
 
     /// The error of a task that would wait in vain for a version of its handler.
@@ -51,15 +62,28 @@ impl Leader {
             && self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
             && self.runs(&record.spec.kind)
             && self.absent_workers(boot_ms()) != AbsentWorkers::Returning;
-        is_gone.then(|| format!("{OTHER_VERSION}: no connected member has that version of '{}'", record.spec.kind))
+        is_gone.then(|| {
+            format!(
+                "{OTHER_VERSION}: no connected member has that version of '{}'",
+                record.spec.kind
+            )
+        })
     }
 
     /// The problems of tasks.
     pub(super) fn problems(&self) -> Vec<Alert> {
         let suspension = |session: &MemberSession| {
-            let kinds: Vec<&str> = session.kinds.iter().filter_map(|kind| kind.strip_prefix(SUSPENDED)).collect();
+            let kinds: Vec<&str> = session
+                .kinds
+                .iter()
+                .filter_map(|kind| kind.strip_prefix(SUSPENDED))
+                .collect();
             (!kinds.is_empty()).then(|| alerts::suspended(session.peer, &kinds))
         };
-        self.sessions.values().filter_map(suspension).chain(self.retention.problem()).collect()
+        self.sessions
+            .values()
+            .filter_map(suspension)
+            .chain(self.retention.problem())
+            .collect()
     }
 }

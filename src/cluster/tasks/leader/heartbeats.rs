@@ -38,7 +38,8 @@ impl Heartbeats {
     }
 
     pub(super) fn set_ready(&self, has_leases: bool) {
-        self.authority.send_modify(|authority| authority.has_leases = has_leases);
+        self.authority
+            .send_modify(|authority| authority.has_leases = has_leases);
     }
 
     fn is_confirmed(&self, now_ms: u64) -> bool {
@@ -51,7 +52,8 @@ impl Heartbeats {
             self.confirmation_wanted.notified().await;
             let asked_ms = boot_ms();
             if !self.is_confirmed(asked_ms) && raft.read_barrier().await.is_ok() {
-                self.authority.send_modify(|authority| authority.until_ms = asked_ms + CONFIRMED_MS);
+                self.authority
+                    .send_modify(|authority| authority.until_ms = asked_ms + CONFIRMED_MS);
             }
         }
     }
@@ -65,7 +67,12 @@ impl Heartbeats {
 
         // Never an error: `self` has the sender.
         let mut authority = self.authority.subscribe();
-        drop(authority.wait_for(|authority| authority.has_leases && arrived_ms < authority.until_ms).await);
-        self.leases().reconcile(node, running, RESEND_MS, true, boot_ms())
+        drop(
+            authority
+                .wait_for(|authority| authority.has_leases && arrived_ms < authority.until_ms)
+                .await,
+        );
+        self.leases()
+            .reconcile(node, running, RESEND_MS, true, boot_ms())
     }
 }

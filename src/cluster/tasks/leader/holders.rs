@@ -69,7 +69,9 @@ pub(super) struct Query {
 
 impl Query {
     fn is_likely(&self, node: NodeId) -> bool {
-        self.likely.as_ref().is_none_or(|likely| likely.contains(&node))
+        self.likely
+            .as_ref()
+            .is_none_or(|likely| likely.contains(&node))
     }
 }
 
@@ -84,39 +86,72 @@ impl Leader {
             return Some(Wait::until(now + left_ms.min(ANSWER_TIMEOUT_MS)));
         }
 
-        let anywhere = Wait { targets: vec![Target::Any], review_ms: None };
-        let Some(input) = task.input else { return Some(anywhere) };
+        let anywhere = Wait {
+            targets: vec![Target::Any],
+            review_ms: None,
+        };
+        let Some(input) = task.input else {
+            return Some(anywhere);
+        };
         let demand = task.demand.clone();
-        let mut holders = Vec::from_iter(task.holders.iter().copied().filter(|node| Some(*node) != task.avoid));
+        let mut holders = Vec::from_iter(
+            task.holders
+                .iter()
+                .copied()
+                .filter(|node| Some(*node) != task.avoid),
+        );
 
         // The workers that it has waited for are back, or others run the task in their place.
         let is_outdated = |query: &Query| {
             let has_waited = holders.is_empty() && !query.returning.is_empty();
-            has_waited && !query.returning.iter().any(|node| self.is_returning(*node, now))
+            has_waited
+                && !query
+                    .returning
+                    .iter()
+                    .any(|node| self.is_returning(*node, now))
         };
         if task.query.as_ref().is_none_or(is_outdated) && self.ask(key, input, now).is_none() {
             return Some(Wait::until(now + GRACE_MS));
         }
 
         holders.retain(|node| self.is_worth_waiting_for(*node, &demand, now));
-        if let Some(until_ms) = self.answers_due(self.pending.queue.get(&key)?.query.as_ref()?, &holders, now) {
+        if let Some(until_ms) =
+            self.answers_due(self.pending.queue.get(&key)?.query.as_ref()?, &holders, now)
+        {
             return Some(Wait::until(until_ms));
         }
-        if holders.is_empty() { Some(anywhere) } else { self.wait_for_holders(key, &holders, now) }
+        if holders.is_empty() {
+            Some(anywhere)
+        } else {
+            self.wait_for_holders(key, &holders, now)
+        }
     }
 
     /// Whether tasks wait for this holder while it is full.
-    pub(super) fn is_worth_waiting_for(&mut self, node: NodeId, demand: &Arc<Demand>, now: u64) -> bool {
+    pub(super) fn is_worth_waiting_for(
+        &mut self,
+        node: NodeId,
+        demand: &Arc<Demand>,
+        now: u64,
+    ) -> bool {
         self.is_candidate(node, demand, now) && !self.reliability.is_unreliable(node, now)
     }
 
     /// Until when a task waits for further answers, if it does.
     fn answers_due(&self, query: &Query, holders: &[NodeId], now: u64) -> Option<u64> {
-        if holders.is_empty() && query.returning.iter().any(|node| self.is_returning(*node, now)) {
+        if holders.is_empty()
+            && query
+                .returning
+                .iter()
+                .any(|node| self.is_returning(*node, now))
+        {
             return Some(now + GRACE_MS);
         }
 
-        let least_load = holders.iter().map(|node| self.reservations.load(*node)).min();
+        let least_load = holders
+            .iter()
+            .map(|node| self.reservations.load(*node))
+            .min();
         let due = |node: &NodeId| {
             let timeout_ms = match least_load {
                 None if query.is_likely(*node) => ANSWER_TIMEOUT_MS,
@@ -126,7 +161,12 @@ impl Leader {
             let silent_since_ms = self.sessions.get(node)?.unanswered_since_ms.unwrap_or(now);
             Some((query.asked_ms + timeout_ms).min(silent_since_ms + ANSWER_TIMEOUT_MS))
         };
-        query.unanswered.iter().filter_map(due).max().filter(|due_ms| *due_ms > now)
+        query
+            .unanswered
+            .iter()
+            .filter_map(due)
+            .max()
+            .filter(|due_ms| *due_ms > now)
     }
 
     fn wait_for_holders(&mut self, key: QueueKey, holders: &[NodeId], now: u64) -> Option<Wait> {
@@ -137,7 +177,10 @@ impl Leader {
 
         // A task keeps waiting for a holder that completes other tasks.
         let waited_ms = now.saturating_sub(task.since_ms);
-        let stalled_ms = holders.iter().map(|node| self.prefetch.stalled_ms(*node, now)).fold(waited_ms, u64::min);
+        let stalled_ms = holders
+            .iter()
+            .map(|node| self.prefetch.stalled_ms(*node, now))
+            .fold(waited_ms, u64::min);
         let (other, review_ms) = if stalled_ms >= PATIENCE_MS {
             (Some(Target::Any), now + PATIENCE_MS)
         } else if waited_ms >= task.size.patience_ms() {
@@ -146,8 +189,16 @@ impl Leader {
             (None, task.since_ms + task.size.patience_ms())
         };
 
-        let targets = holders.iter().copied().map(Target::Holder).chain(other).collect();
-        Some(Wait { targets, review_ms: Some(review_ms) })
+        let targets = holders
+            .iter()
+            .copied()
+            .map(Target::Holder)
+            .chain(other)
+            .collect();
+        Some(Wait {
+            targets,
+            review_ms: Some(review_ms),
+        })
     }
 
     /// Sends a task's query; `None` if a member first has to read earlier ones.
@@ -168,25 +219,50 @@ impl Leader {
         self.pending.next_query += 1;
         query.id = self.pending.next_query;
         for node in &query.unanswered {
-            self.sessions.get_mut(node)?.unanswered_since_ms.get_or_insert(now);
-            self.send(*node, ToWorker::HoldsQuery { query: query.id, cid });
+            self.sessions
+                .get_mut(node)?
+                .unanswered_since_ms
+                .get_or_insert(now);
+            self.send(
+                *node,
+                ToWorker::HoldsQuery {
+                    query: query.id,
+                    cid,
+                },
+            );
         }
         self.pending.set_query(key, Some(query));
         Some(())
     }
 
     /// Chooses the members to ask.
-    fn address_query(&mut self, demand: &Arc<Demand>, cid: &Cid, author: PeerId, now: u64) -> Query {
+    fn address_query(
+        &mut self,
+        demand: &Arc<Demand>,
+        cid: &Cid,
+        author: PeerId,
+        now: u64,
+    ) -> Query {
         let role = self.role_for(&demand.kind, now);
-        let mut query = Query { asked_ms: now, ..Query::default() };
+        let mut query = Query {
+            asked_ms: now,
+            ..Query::default()
+        };
         if self.index(demand, role, now).able.len() + self.view.expected.len() <= MAX_ASKED {
             query.unanswered = self.open_members(demand, role, NodeId(0), MAX_ASKED, now);
-            query.returning.extend(self.view.expected.iter().filter(|node| self.is_returning(**node, now)));
+            query.returning.extend(
+                self.view
+                    .expected
+                    .iter()
+                    .filter(|node| self.is_returning(**node, now)),
+            );
             return query;
         }
 
         let recorded = self.recorded_holders(cid);
-        let mut likely = recorded.inspect_err(|e| tracing::error!("the pins cannot be read: {e}")).unwrap_or_default();
+        let mut likely = recorded
+            .inspect_err(|e| tracing::error!("the pins cannot be read: {e}"))
+            .unwrap_or_default();
         let is_recorded = !likely.is_empty();
         if is_recorded {
             // Of many copies, each gets its share of the queries.
@@ -216,8 +292,13 @@ impl Leader {
             self.next_guess = NodeId(last.0 + 1);
         }
 
-        query.returning.extend(likely.iter().filter(|node| self.is_returning(**node, now)));
-        Query { likely: Some(likely), ..query }
+        query
+            .returning
+            .extend(likely.iter().filter(|node| self.is_returning(**node, now)));
+        Query {
+            likely: Some(likely),
+            ..query
+        }
     }
 
     /// The members that have `cid` according to the log, as a pin or as the result of a task.
@@ -239,9 +320,19 @@ impl Leader {
             session.unanswered_since_ms = None;
         }
 
-        let Some(key) = self.pending.queries.get(&query).copied() else { return };
-        let Some(task) = self.pending.queue.get_mut(&key) else { return };
-        let Some(query) = task.query.as_mut().filter(|query| query.unanswered.contains(&node)) else { return };
+        let Some(key) = self.pending.queries.get(&query).copied() else {
+            return;
+        };
+        let Some(task) = self.pending.queue.get_mut(&key) else {
+            return;
+        };
+        let Some(query) = task
+            .query
+            .as_mut()
+            .filter(|query| query.unanswered.contains(&node))
+        else {
+            return;
+        };
         query.unanswered.retain(|other| *other != node);
         if is_held {
             task.holders.insert(node);
@@ -259,11 +350,18 @@ impl Leader {
 
         let mut outdated = Vec::new();
         for (key, task) in &self.pending.queue {
-            let is_able = |node: &NodeId| self.sessions.get(node).is_some_and(|s| task.demand.is_met_by(&s.kinds));
-            let is_outdated = task.query.as_ref().is_some_and(|query| match &query.likely {
-                Some(likely) => likely.iter().any(|node| new.contains(node)),
-                None => new.len() > MAX_ASKED || new.iter().any(is_able),
-            });
+            let is_able = |node: &NodeId| {
+                self.sessions
+                    .get(node)
+                    .is_some_and(|s| task.demand.is_met_by(&s.kinds))
+            };
+            let is_outdated = task
+                .query
+                .as_ref()
+                .is_some_and(|query| match &query.likely {
+                    Some(likely) => likely.iter().any(|node| new.contains(node)),
+                    None => new.len() > MAX_ASKED || new.iter().any(is_able),
+                });
             outdated.extend(is_outdated.then_some(*key));
         }
 

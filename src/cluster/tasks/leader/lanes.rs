@@ -34,7 +34,10 @@ pub(super) struct Wait {
 
 impl Wait {
     pub fn until(review_ms: u64) -> Self {
-        Wait { targets: Vec::new(), review_ms: Some(review_ms) }
+        Wait {
+            targets: Vec::new(),
+            review_ms: Some(review_ms),
+        }
     }
 }
 
@@ -50,7 +53,12 @@ impl Lanes {
     pub fn insert(&mut self, key: QueueKey, class: TaskClass, wait: &Wait) {
         self.reviews.extend(wait.review_ms.map(|at| (at, key)));
         for target in &wait.targets {
-            self.lanes.entry(*target).or_default().entry(class).or_default().insert(key);
+            self.lanes
+                .entry(*target)
+                .or_default()
+                .entry(class)
+                .or_default()
+                .insert(key);
             self.wake_target(*target);
         }
     }
@@ -61,8 +69,13 @@ impl Lanes {
         }
 
         for target in &wait.targets {
-            let Some(classes) = self.lanes.get_mut(target) else { continue };
-            if classes.get_mut(&class).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+            let Some(classes) = self.lanes.get_mut(target) else {
+                continue;
+            };
+            if classes
+                .get_mut(&class)
+                .is_some_and(|keys| keys.remove(&key) && keys.is_empty())
+            {
                 classes.remove(&class);
             }
             if classes.is_empty() {
@@ -93,7 +106,11 @@ impl Lanes {
 
     /// The tasks whose review is due.
     pub fn due(&self, now_ms: u64) -> Vec<QueueKey> {
-        self.reviews.iter().take_while(|(at, _)| *at <= now_ms).map(|(_, key)| *key).collect()
+        self.reviews
+            .iter()
+            .take_while(|(at, _)| *at <= now_ms)
+            .map(|(_, key)| *key)
+            .collect()
     }
 
     /// The first task of each lane with this target.
@@ -104,7 +121,12 @@ impl Lanes {
 
     /// The tasks of a lane behind `key`.
     pub fn after(&self, (target, class): Lane, key: QueueKey) -> impl Iterator<Item = QueueKey> {
-        let keys = self.lanes.get(&target).and_then(|classes| classes.get(&class));
-        keys.into_iter().flat_map(move |keys| keys.range((Bound::Excluded(key), Bound::Unbounded))).copied()
+        let keys = self
+            .lanes
+            .get(&target)
+            .and_then(|classes| classes.get(&class));
+        keys.into_iter()
+            .flat_map(move |keys| keys.range((Bound::Excluded(key), Bound::Unbounded)))
+            .copied()
     }
 }

@@ -112,7 +112,9 @@ impl MemberSession {
 
     /// Whether the member has suspended this kind.
     pub fn suspends(&self, kind: &str) -> bool {
-        self.kinds.iter().any(|k| k.strip_prefix(SUSPENDED) == Some(kind))
+        self.kinds
+            .iter()
+            .any(|k| k.strip_prefix(SUSPENDED) == Some(kind))
     }
 }
 
@@ -258,17 +260,33 @@ impl Leader {
 
     fn read_state(&mut self) -> Result<(), StateError> {
         let state = self.raft.state().clone();
-        self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
-        self.audiences.retain(|task, _| self.submitted_via.contains_key(task));
+        self.submitted_via.retain(|task, _| {
+            state
+                .task(task)
+                .is_ok_and(|r| r.is_none_or(|r| !r.state.is_final()))
+        });
+        self.audiences
+            .retain(|task, _| self.submitted_via.contains_key(task));
         self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
-        self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
-        self.reservations.retain(|task| self.pending.in_flight.contains_key(task));
+        self.pending.settle(|task| {
+            state
+                .task(task)
+                .is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending))
+        });
+        self.reservations
+            .retain(|task| self.pending.in_flight.contains_key(task));
         self.pending.cursor = None;
 
         let members = state.members()?;
         let current = BTreeSet::from_iter(members.iter().map(|member| member.node));
-        for removed in Vec::from_iter(self.view.workers.keys().copied().filter(|node| !current.contains(node))) {
+        for removed in Vec::from_iter(
+            self.view
+                .workers
+                .keys()
+                .copied()
+                .filter(|node| !current.contains(node)),
+        ) {
             self.forget_member(removed);
         }
         members.iter().for_each(|member| self.watch(member));
@@ -291,7 +309,9 @@ impl Leader {
         // Sessions renew leases meanwhile, so the new ones begin under the lock.
         let mut leases = self.leases();
         *leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
-        attempts.into_iter().for_each(|(task, fence, node)| leases.grant(task, fence, node, boot_ms()));
+        attempts
+            .into_iter()
+            .for_each(|(task, fence, node)| leases.grant(task, fence, node, boot_ms()));
         drop(leases);
         self.heartbeats.set_ready(true);
 
@@ -302,7 +322,8 @@ impl Leader {
     fn watch(&mut self, member: &Member) {
         // The next assignment may come before the failure detector has read the log itself.
         self.members.watch(member);
-        self.view.update(member, self.sessions.contains_key(&member.node));
+        self.view
+            .update(member, self.sessions.contains_key(&member.node));
         self.reservations.changed.insert(member.node);
         if member.state == MemberState::Draining {
             self.draining.insert(member.node);
@@ -333,15 +354,26 @@ impl Leader {
     }
 
     pub fn reserve(&mut self, task: TaskId, node: NodeId, spec: &TaskSpec) {
-        self.reservations.reserve(task, node, &spec.kind, Needs::of(&spec.params).unwrap_or_default());
+        self.reservations.reserve(
+            task,
+            node,
+            &spec.kind,
+            Needs::of(&spec.params).unwrap_or_default(),
+        );
     }
 
     /// A verified spec submitted by RPC: a known task is answered at once, a new one is proposed.
     fn submit_direct(&mut self, task: TaskId, spec: TaskSpec, answer: SubmitReply) {
         let known = self.raft.state().task(&task);
-        let refusal = if matches!(known, Ok(None)) { self.refusal(&spec.kind) } else { None };
+        let refusal = if matches!(known, Ok(None)) {
+            self.refusal(&spec.kind)
+        } else {
+            None
+        };
         let reply = match known {
-            Ok(None) if refusal.is_some() => Ok(Reply::refused(Kind::Invalid, refusal.unwrap_or_default())),
+            Ok(None) if refusal.is_some() => {
+                Ok(Reply::refused(Kind::Invalid, refusal.unwrap_or_default()))
+            }
             Ok(None) if self.work.len() < MAX_WORK => match self.over_quota(&spec.author) {
                 Some(why) => Ok(Reply::refused(Kind::Busy, why)),
                 None => {
@@ -350,7 +382,11 @@ impl Leader {
                 }
             },
             Ok(None) => Err(ProposeError::Busy),
-            Ok(Some(record)) => Ok(Reply::Task { id: task, index: record.accepted_index, duplicate: true }),
+            Ok(Some(record)) => Ok(Reply::Task {
+                id: task,
+                index: record.accepted_index,
+                duplicate: true,
+            }),
             Err(e) => Ok(Reply::refused(e.kind(), e.to_string())),
         };
         // A submitter that no longer waits submits again.
@@ -359,16 +395,33 @@ impl Leader {
 
     pub fn handle_message(&mut self, msg: LeaderMsg) {
         match msg {
-            LeaderMsg::Spec { task, signed, masters_only } => {
-                let audience = if masters_only { Audience::Author(signed.spec.author) } else { Audience::Everyone };
+            LeaderMsg::Spec {
+                task,
+                signed,
+                masters_only,
+            } => {
+                let audience = if masters_only {
+                    Audience::Author(signed.spec.author)
+                } else {
+                    Audience::Everyone
+                };
                 self.submit_gossiped(task, *signed, audience);
             }
             // An accepted task may be repeated too often, or after its certificate has expired.
-            LeaderMsg::Refuse(_, body) if !matches!(self.raft.state().task(&body.task), Ok(None)) => {}
-            LeaderMsg::Refuse(author, body) => self.refuse_spec(author, body.task, body.kind, &body.message),
-            LeaderMsg::Runners { kind, author, answer } => drop(answer.send(self.runners(&kind, author))),
+            LeaderMsg::Refuse(_, body)
+                if !matches!(self.raft.state().task(&body.task), Ok(None)) => {}
+            LeaderMsg::Refuse(author, body) => {
+                self.refuse_spec(author, body.task, body.kind, &body.message)
+            }
+            LeaderMsg::Runners {
+                kind,
+                author,
+                answer,
+            } => drop(answer.send(self.runners(&kind, author))),
             LeaderMsg::Submit { task, spec, answer } => self.submit_direct(task, *spec, answer),
-            LeaderMsg::PendingReason { task, answer } => drop(answer.send(self.pending_reason(&task))),
+            LeaderMsg::PendingReason { task, answer } => {
+                drop(answer.send(self.pending_reason(&task)))
+            }
             LeaderMsg::Explain { task, answer } => drop(answer.send(self.explain(&task))),
             LeaderMsg::Session(session) => self.open_session(*session),
             LeaderMsg::SessionEnded { node, id } => {
@@ -380,27 +433,43 @@ impl Leader {
             LeaderMsg::Heartbeats(answer) => drop(answer.send(self.heartbeats.clone())),
             LeaderMsg::Resend { node, id, attempts } => {
                 if self.sessions.get(&node).is_some_and(|s| s.id == id) {
-                    attempts.into_iter().for_each(|(task, fence)| self.send_assignment(node, task, fence));
+                    attempts
+                        .into_iter()
+                        .for_each(|(task, fence)| self.send_assignment(node, task, fence));
                 }
             }
             LeaderMsg::Holds { node, query, held } => self.answered(node, query, held),
             LeaderMsg::Problem(answer) => drop(answer.send(self.problems())),
             LeaderMsg::Idle(mut nodes, answer) => {
-                nodes.retain(|node| self.ready && !self.sessions.contains_key(node) && self.leases().load(*node) == 0);
+                nodes.retain(|node| {
+                    self.ready
+                        && !self.sessions.contains_key(node)
+                        && self.leases().load(*node) == 0
+                });
                 let _ = answer.send(nodes);
             }
         }
     }
 
     fn open_session(&mut self, new: NewSession) {
-        let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
+        let NewSession {
+            id,
+            node,
+            peer,
+            role,
+            kinds,
+            capacity,
+            running,
+            down,
+        } = new;
         self.prefetch.forget(node);
         if !self.stopped.remove(&node) {
             self.leases().expire_lost(node, &running);
         }
         self.reservations.offer(node, &kinds);
         let outdated = !kinds.iter().any(|kind| kind.starts_with(FEATURE));
-        self.members.session_opened(node, self.sessions.contains_key(&node), outdated);
+        self.members
+            .session_opened(node, self.sessions.contains_key(&node), outdated);
         if self.members.takeovers(node) <= Some(1) {
             tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         }
@@ -409,7 +478,18 @@ impl Leader {
         self.view.connected(node, role, &kinds);
         self.slots.add(node, role, &kinds);
         self.reservations.changed.insert(node);
-        self.sessions.insert(node, MemberSession { id, peer, role, kinds, capacity, down, unanswered_since_ms: None });
+        self.sessions.insert(
+            node,
+            MemberSession {
+                id,
+                peer,
+                role,
+                kinds,
+                capacity,
+                down,
+                unanswered_since_ms: None,
+            },
+        );
 
         // In a large cluster the next tick asks all new sessions together.
         let is_small = self.view.workers.len() <= MAX_ASKED;
@@ -447,7 +527,9 @@ impl Leader {
 
     /// Compares the attempts of a new session with the member's leases.
     fn reconcile(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
-        let due = self.leases().reconcile(node, running, RESEND_MS, false, boot_ms());
+        let due = self
+            .leases()
+            .reconcile(node, running, RESEND_MS, false, boot_ms());
         for (task, fence) in due.cancel {
             self.send(node, ToWorker::Cancel { task, fence });
         }
@@ -457,17 +539,34 @@ impl Leader {
     }
 
     fn send_assignment(&mut self, node: NodeId, task: TaskId, fence: Fence) {
-        let offers =
-            |kind: &str| self.sessions.get(&node).is_some_and(|session| session.runs(kind) || session.suspends(kind));
+        let offers = |kind: &str| {
+            self.sessions
+                .get(&node)
+                .is_some_and(|session| session.runs(kind) || session.suspends(kind))
+        };
         match self.raft.state().task(&task) {
             // This master assigned the task to itself only to fail it, see `refuse`.
             Ok(Some(record)) if Some(node) == self.link.node && !offers(&record.spec.kind) => {}
-            Ok(Some(mut record)) if record.fence == Some(fence) && record.state == TaskState::Assigned => {
+            Ok(Some(mut record))
+                if record.fence == Some(fence) && record.state == TaskState::Assigned =>
+            {
                 // Workers of the first release, which do not prefetch, would pass it to the handler.
-                if record.attempts > 1 && self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES)) {
+                if record.attempts > 1
+                    && self
+                        .sessions
+                        .get(&node)
+                        .is_some_and(|session| session.runs(PREFETCHES))
+                {
                     record.spec.params.insert(RETRY.into(), String::new());
                 }
-                self.send(node, ToWorker::Assign { task, fence, spec: Box::new(record.spec) });
+                self.send(
+                    node,
+                    ToWorker::Assign {
+                        task,
+                        fence,
+                        spec: Box::new(record.spec),
+                    },
+                );
             }
             Ok(_) => {}
             Err(e) => tracing::error!("a task cannot be read: {e}"),
@@ -502,8 +601,7 @@ impl Leader {
                 self.send_assignment(node, id, fence);
             }
             Event::TaskRequeued { id, node, fence } => {
-                let returned =
-                    matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED));
+                let returned = matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED));
                 if !returned && !self.stopped.contains(&node) {
                     self.reliability.failed(node, boot_ms());
                 }
@@ -518,7 +616,9 @@ impl Leader {
                 self.reservations.release(&id);
                 let audience = self.audiences.remove(&id).unwrap_or_default();
                 match attempt {
-                    Some((node, _)) if state == TaskState::Completed => self.reliability.succeeded(node),
+                    Some((node, _)) if state == TaskState::Completed => {
+                        self.reliability.succeeded(node)
+                    }
                     Some((node, fence)) => self.send(node, ToWorker::Cancel { task: id, fence }),
                     None => {}
                 }
@@ -527,15 +627,23 @@ impl Leader {
                         self.deadlines.remove(&(record.spec.not_after_ms, id));
                         self.quota.ended(&record.spec.author);
                         if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
-                            let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
-                            self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());
+                            let prefetches = self
+                                .sessions
+                                .get(&node)
+                                .is_some_and(|session| session.runs(PREFETCHES));
+                            self.prefetch
+                                .completed(node, &record.spec.kind, prefetches, boot_ms());
                             if let Some(input) = record.spec.near() {
                                 self.input_holders.note(input, node);
                             }
                         }
                         // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
                         let in_job = record.spec.params.contains_key(IN_JOB);
-                        if self.submitted_via.remove(&id).map_or(!in_job, |via| via != Via::Direct) {
+                        if self
+                            .submitted_via
+                            .remove(&id)
+                            .map_or(!in_job, |via| via != Via::Direct)
+                        {
                             self.receipt(audience, ReceiptBody::of(&record));
                         }
                     }

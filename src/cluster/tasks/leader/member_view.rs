@@ -32,7 +32,10 @@ pub(super) struct MemberView {
 
 /// The names of the kinds among a member's offers, suspended ones included.
 pub(super) fn kind_names(offers: &[String]) -> impl Iterator<Item = &str> {
-    offers.iter().filter(|offer| !offer.starts_with(FEATURE)).map(|kind| kind.trim_start_matches(SUSPENDED))
+    offers
+        .iter()
+        .filter(|offer| !offer.starts_with(FEATURE))
+        .map(|kind| kind.trim_start_matches(SUSPENDED))
 }
 
 impl MemberView {
@@ -93,7 +96,10 @@ impl MemberView {
             *self.kinds.entry(kind.into()).or_default() += 1;
         }
         for offer in offers {
-            self.offers_mut(role).entry(offer.clone()).or_default().insert(node);
+            self.offers_mut(role)
+                .entry(offer.clone())
+                .or_default()
+                .insert(node);
         }
     }
 
@@ -105,19 +111,34 @@ impl MemberView {
 
         let all = self.offers_mut(role);
         for offer in offers {
-            if all.get_mut(offer).is_some_and(|nodes| nodes.remove(&node) && nodes.is_empty()) {
+            if all
+                .get_mut(offer)
+                .is_some_and(|nodes| nodes.remove(&node) && nodes.is_empty())
+            {
                 all.remove(offer);
             }
         }
     }
 
     fn offers_mut(&mut self, role: Role) -> &mut Offers {
-        if role == Role::Master { &mut self.of_masters } else { &mut self.of_workers }
+        if role == Role::Master {
+            &mut self.of_masters
+        } else {
+            &mut self.of_workers
+        }
     }
 
     /// The connected members of a role that list a kind or a feature.
-    pub fn offering<'a>(&'a self, role: Role, offer: &str) -> impl Iterator<Item = NodeId> + use<'a> {
-        let all = if role == Role::Master { &self.of_masters } else { &self.of_workers };
+    pub fn offering<'a>(
+        &'a self,
+        role: Role,
+        offer: &str,
+    ) -> impl Iterator<Item = NodeId> + use<'a> {
+        let all = if role == Role::Master {
+            &self.of_masters
+        } else {
+            &self.of_workers
+        };
         all.get(offer).into_iter().flatten().copied()
     }
 

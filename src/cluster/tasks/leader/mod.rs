@@ -40,7 +40,8 @@ use crate::base::{NodeId, PeerId, Role};
 use crate::cluster::link::session::ToWorker;
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
-    ClusterError, Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, refusal::RefusalBody, reports::TaskExplanation,
+    ClusterError, Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, refusal::RefusalBody,
+    reports::TaskExplanation,
 };
 use crate::cluster::raft::ProposeError;
 use crate::cluster::state::{Reply, tables::take_rows_read};
@@ -113,7 +114,11 @@ pub enum LeaderMsg {
     /// Asks for the alerts about tasks.
     Problem(oneshot::Sender<Vec<Alert>>),
     /// Asks for the members that would run an author's tasks of a kind, with their capacities.
-    Runners { kind: String, author: PeerId, answer: oneshot::Sender<Result<Vec<(PeerId, u32)>, ClusterError>> },
+    Runners {
+        kind: String,
+        author: PeerId,
+        answer: oneshot::Sender<Result<Vec<(PeerId, u32)>, ClusterError>>,
+    },
     /// This author has published a spec that is invalid, or beyond its rate.
     Refuse(PeerId, RefusalBody),
     /// Asks which of these members have neither a session nor an attempt.
@@ -153,7 +158,11 @@ pub enum LeaderMsg {
 }
 
 /// Runs the leader task until the node stops.
-pub async fn run(server: Arc<TaskServer>, submitter: Arc<Submitter>, mut inbox: mpsc::Receiver<LeaderMsg>) {
+pub async fn run(
+    server: Arc<TaskServer>,
+    submitter: Arc<Submitter>,
+    mut inbox: mpsc::Receiver<LeaderMsg>,
+) {
     let mut leads = server.raft.watch_leads();
     let mut unaccepted = UnacceptedSpecs::default();
     let bodies = receipts::start(&submitter);
@@ -172,9 +181,21 @@ pub async fn run(server: Arc<TaskServer>, submitter: Arc<Submitter>, mut inbox: 
         }
         let mut leader = leader_core::Leader::new(&server, bodies.clone());
         let group = server.link.tasks.child();
-        group.spawn("confirmation of the leader", leader.heartbeats.clone().keep_confirmed(server.raft.clone()));
+        group.spawn(
+            "confirmation of the leader",
+            leader
+                .heartbeats
+                .clone()
+                .keep_confirmed(server.raft.clone()),
+        );
 
-        let leading = run_as_leader(&server, &mut leader, &mut inbox, &mut leads, &mut unaccepted);
+        let leading = run_as_leader(
+            &server,
+            &mut leader,
+            &mut inbox,
+            &mut leads,
+            &mut unaccepted,
+        );
         let has_stopped = count_reads(&server, leading).await;
         group.stop();
         if has_stopped {
@@ -190,7 +211,10 @@ async fn count_reads<T>(server: &TaskServer, work: impl Future<Output = T>) -> T
         // Other tasks have used this thread.
         take_rows_read();
         let polled = work.as_mut().poll(context);
-        server.link.metrics.scheduler_read("event", take_rows_read());
+        server
+            .link
+            .metrics
+            .scheduler_read("event", take_rows_read());
         polled
     })
     .await
@@ -263,10 +287,14 @@ async fn run_as_leader(
             leader.handle_message(msg);
         }
         for _ in 0..leader.work() {
-            let Some(done) = leader.next_completion().now_or_never() else { break };
+            let Some(done) = leader.next_completion().now_or_never() else {
+                break;
+            };
             leader.handle_completion(done);
         }
         leader.assign_pending();
-        server.raft.set_linger(leader.prefetch.linger(leader.deadlines.len()));
+        server
+            .raft
+            .set_linger(leader.prefetch.linger(leader.deadlines.len()));
     }
 }

@@ -44,21 +44,32 @@ impl Leader {
             let missing = able.map(|session| needs.missing(&session.kinds)).min();
             let missing = missing.unwrap_or_default();
             let remedy = match crate::cluster::model::bundle::is_named_in(&missing) {
-                true => "its bundle was packed for other workers; start one of those, or pack it again",
+                true => {
+                    "its bundle was packed for other workers; start one of those, or pack it again"
+                }
                 false => "a worker that has names it in the setting tasks.labels",
             };
-            return Some(format!("no member that runs tasks of kind '{kind}' has {missing}; {remedy}"));
+            return Some(format!(
+                "no member that runs tasks of kind '{kind}' has {missing}; {remedy}"
+            ));
         }
         if record.not_before_ms > self.raft.now_ms() {
             let why = record.error.as_deref().unwrap_or("no reason was given");
-            return Some(format!("attempt {} failed ({why}); the next one begins soon", record.attempts));
+            return Some(format!(
+                "attempt {} failed ({why}); the next one begins soon",
+                record.attempts
+            ));
         }
 
         let on_masters = !self.view.is_offered_by(Role::Worker, kind);
         if on_masters && self.absent_workers(now) == AbsentWorkers::Returning {
             return Some("a worker is about to connect to the leader".into());
         }
-        let (who, role) = if on_masters { ("masters", Role::Master) } else { ("workers", Role::Worker) };
+        let (who, role) = if on_masters {
+            ("masters", Role::Master)
+        } else {
+            ("workers", Role::Worker)
+        };
         self.update_slots(now);
         if self
             .index(&demand, role, now)
@@ -71,14 +82,25 @@ impl Leader {
         // No member can take it, and a few of them show why.
         let open = self.open_members(&demand, role, NodeId(0), SHORTLIST, now);
         if open.is_empty() {
-            return Some(format!("the {who} that run tasks of kind '{kind}' are draining or silent; {ADD_WORKER}"));
+            return Some(format!(
+                "the {who} that run tasks of kind '{kind}' are draining or silent; {ADD_WORKER}"
+            ));
         }
-        if !open.iter().any(|node| self.reservations.load(*node) < self.sessions[node].capacity) {
-            return Some(format!("no worker has a free slot: the {who} run as many tasks as they can; {ADD_WORKER}"));
+        if !open
+            .iter()
+            .any(|node| self.reservations.load(*node) < self.sessions[node].capacity)
+        {
+            return Some(format!(
+                "no worker has a free slot: the {who} run as many tasks as they can; {ADD_WORKER}"
+            ));
         }
-        let taken = open.iter().map(|node| self.reservations.obstacle(*node, kind, needs));
+        let taken = open
+            .iter()
+            .map(|node| self.reservations.obstacle(*node, kind, needs));
         let what = taken.collect::<Option<Vec<_>>>()?.pop()?;
-        Some(format!("the {who} have reserved their {what} for other tasks"))
+        Some(format!(
+            "the {who} have reserved their {what} for other tasks"
+        ))
     }
 
     fn no_member_runs(&self, kind: &str) -> String {
@@ -97,7 +119,9 @@ impl Leader {
         if away.is_empty() {
             return unknown;
         }
-        let named = away.iter().filter_map(|node| Some(workers.get(node)?.peer.to_string()));
+        let named = away
+            .iter()
+            .filter_map(|node| Some(workers.get(node)?.peer.to_string()));
         let named = Vec::from_iter(named.take(MAX_NAMED)).join(", ");
         let may = if self.known_kinds().iter().any(|k| k == kind) {
             format!("no worker that is here runs tasks of kind '{kind}'")
@@ -105,6 +129,8 @@ impl Leader {
             unknown
         };
         let (gone, all) = (away.len(), workers.len());
-        format!("{may}. {gone} of {all} workers are away ({named}); start them with 'ipfs-kit daemon'")
+        format!(
+            "{may}. {gone} of {all} workers are away ({named}); start them with 'ipfs-kit daemon'"
+        )
     }
 }

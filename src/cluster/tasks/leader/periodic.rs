@@ -33,14 +33,21 @@ impl Leader {
             return self.confirm();
         }
         let now = boot_ms();
-        self.prefetch.expire(now, |node| self.link.net.peers().latency(&self.sessions.get(&node)?.peer));
+        self.prefetch.expire(now, |node| {
+            self.link
+                .net
+                .peers()
+                .latency(&self.sessions.get(&node)?.peer)
+        });
         if self.raft.has_majority() {
             self.propose_due(now);
         }
         self.count_tasks(now);
         self.update_views(now);
         self.ask_sizes();
-        if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
+        if self.pending.runs_dry()
+            || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64
+        {
             self.refill();
         }
     }
@@ -75,7 +82,10 @@ impl Leader {
         self.stopped.insert(node);
         let leases = self.returnable(node);
         tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
-        let commands = leases.chunks(MAX_EXPIRE).map(|part| self.return_command(part)).collect();
+        let commands = leases
+            .chunks(MAX_EXPIRE)
+            .map(|part| self.return_command(part))
+            .collect();
         let proposal = (!leases.is_empty()).then(|| self.propose(commands));
         self.start(async move {
             if let Some(Err(e)) = OptionFuture::from(proposal).await {
@@ -96,10 +106,20 @@ impl Leader {
 
     /// The command that returns attempts; until the feature level allows it, their leases expire early.
     fn return_command(&self, attempts: &[(TaskId, Fence)]) -> Command {
-        let command = Command::Return { attempts: attempts.to_vec() };
-        match self.raft.state().level().is_ok_and(|level| level >= command.level()) {
+        let command = Command::Return {
+            attempts: attempts.to_vec(),
+        };
+        match self
+            .raft
+            .state()
+            .level()
+            .is_ok_and(|level| level >= command.level())
+        {
             true => command,
-            false => Command::Expire { leases: attempts.to_vec(), tasks: Vec::new() },
+            false => Command::Expire {
+                leases: attempts.to_vec(),
+                tasks: Vec::new(),
+            },
         }
     }
 
@@ -110,9 +130,16 @@ impl Leader {
         let mut leases = self.leases().expired(now);
         leases.truncate(MAX_EXPIRE);
         // Assignments that were being proposed when a member stopped.
-        let returned: Vec<_> = self.stopped.iter().flat_map(|node| self.returnable(*node)).take(MAX_EXPIRE).collect();
+        let returned: Vec<_> = self
+            .stopped
+            .iter()
+            .flat_map(|node| self.returnable(*node))
+            .take(MAX_EXPIRE)
+            .collect();
         // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
-        let overdue = self.deadlines.range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
+        let overdue = self
+            .deadlines
+            .range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
         let overdue = Vec::from_iter(overdue.copied().take(MAX_EXPIRE));
         let tasks = Vec::from_iter(overdue.iter().map(|(_, task)| *task));
         if leases.is_empty() && returned.is_empty() && tasks.is_empty() {
@@ -123,12 +150,14 @@ impl Leader {
         }
         self.expiring = true;
         // Tasks that the state has ended or removed already cause no event.
-        let gone =
-            |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
+        let gone = |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
         for ended in overdue.iter().filter(|(_, task)| gone(task)) {
             self.deadlines.remove(ended);
         }
-        let mut commands: Vec<_> = (!returned.is_empty()).then(|| self.return_command(&returned)).into_iter().collect();
+        let mut commands: Vec<_> = (!returned.is_empty())
+            .then(|| self.return_command(&returned))
+            .into_iter()
+            .collect();
         commands.push(Command::Expire { leases, tasks });
         let proposal = self.propose(commands);
         self.start(async move {
@@ -153,7 +182,10 @@ impl Leader {
                         break;
                     }
                 };
-                if let Err(e) = raft.propose(commands.into_iter().map(Request::once).collect()).await {
+                if let Err(e) = raft
+                    .propose(commands.into_iter().map(Request::once).collect())
+                    .await
+                {
                     tracing::debug!("expired records were not all removed: {e}");
                     break;
                 }
@@ -182,15 +214,30 @@ mod tests {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
         let raft = master.cluster.raft().unwrap();
-        let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
-        poll("three voters", async || (raft.status().voters.len() == 3 && !raft.group().joint).then_some(())).await;
-        let submitted = master.cluster.submit("rare", None, [].into(), Via::Direct, Duration::from_secs(60));
+        let others = [
+            Node::joined(&master, Role::Master).await,
+            Node::joined(&master, Role::Master).await,
+        ];
+        poll("three voters", async || {
+            (raft.status().voters.len() == 3 && !raft.group().joint).then_some(())
+        })
+        .await;
+        let submitted = master.cluster.submit(
+            "rare",
+            None,
+            [].into(),
+            Via::Direct,
+            Duration::from_secs(60),
+        );
         submitted.await.unwrap();
         for other in others {
             other.stop().await;
         }
         poll("proposals are refused", async || {
-            let proposal = raft.propose(vec![Request::once(Command::Expire { leases: vec![], tasks: vec![] })]);
+            let proposal = raft.propose(vec![Request::once(Command::Expire {
+                leases: vec![],
+                tasks: vec![],
+            })]);
             let refused = tokio::time::timeout(TICK, proposal).await;
             matches!(refused, Ok(Err(ProposeError::NotLeader { .. }))).then_some(())
         })
@@ -199,15 +246,33 @@ mod tests {
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
         let ((down, _up), node) = (tokio::sync::mpsc::channel(64), NodeId::new(1, 98));
         let (peer, role, kinds) = (PeerId::random(), Role::Worker, vec!["rare".into()]);
-        let session = NewSession { id: 1, node, peer, role, kinds, capacity: 1, running: Vec::new(), down };
-        leader.members.heard().detector.watch(node, false, boot_ms());
+        let session = NewSession {
+            id: 1,
+            node,
+            peer,
+            role,
+            kinds,
+            capacity: 1,
+            running: Vec::new(),
+            down,
+        };
+        leader
+            .members
+            .heard()
+            .detector
+            .watch(node, false, boot_ms());
         leader.handle_message(LeaderMsg::Session(Box::new(session)));
         leader.ready = true;
         leader.reload();
         leader.tick();
         leader.assign_pending();
         assert_eq!(leader.pending.in_flight.len(), 0);
-        assert!(tokio::time::timeout(TICK, raft.next_turn(TICK / 10)).await.is_err(), "the other duties wait too");
+        assert!(
+            tokio::time::timeout(TICK, raft.next_turn(TICK / 10))
+                .await
+                .is_err(),
+            "the other duties wait too"
+        );
         drop(leader);
         master.stop().await;
     }

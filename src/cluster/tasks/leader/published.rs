@@ -8,7 +8,8 @@ use crate::base::{Kind, PeerId};
 use crate::cluster::local::boot_ms;
 use crate::cluster::membership::leechers;
 use crate::cluster::model::{
-    ReceiptBody, SignedSpec, TaskId, batch::is_proof, refusal::RefusalBody, spec::check_author, view::Via,
+    ReceiptBody, SignedSpec, TaskId, batch::is_proof, refusal::RefusalBody, spec::check_author,
+    view::Via,
 };
 use crate::cluster::tasks::topics::Audience;
 
@@ -20,7 +21,9 @@ const MAX_REASON: usize = 512;
 impl Leader {
     fn notify(&self, notice: Notice) {
         if self.bodies.try_send(notice).is_err() {
-            tracing::debug!("the receipt queue is full; a receipt is dropped, its submitter repeats the spec");
+            tracing::debug!(
+                "the receipt queue is full; a receipt is dropped, its submitter repeats the spec"
+            );
         }
     }
 
@@ -33,14 +36,27 @@ impl Leader {
         tracing::debug!(%task, "a spec is refused: {why}");
         let (now, message) = (boot_ms(), why.chars().take(MAX_REASON).collect::<String>());
         self.refused_specs.put(task, message.clone());
-        if self.refusals.take(author, REFUSAL_COST, now) && self.refusals.take(self.link.peer, 1.0, now) {
-            self.notify(Notice::Refusal(author, RefusalBody { task, kind, message }));
+        if self.refusals.take(author, REFUSAL_COST, now)
+            && self.refusals.take(self.link.peer, 1.0, now)
+        {
+            self.notify(Notice::Refusal(
+                author,
+                RefusalBody {
+                    task,
+                    kind,
+                    message,
+                },
+            ));
         }
     }
 
     /// A verified spec: a known task is answered with its receipts, a new one is proposed.
     pub(super) fn submit_gossiped(&mut self, task: TaskId, signed: SignedSpec, audience: Audience) {
-        let audience = if is_proof(&signed.signature) { Audience::BatchAuthor(signed.spec.author) } else { audience };
+        let audience = if is_proof(&signed.signature) {
+            Audience::BatchAuthor(signed.spec.author)
+        } else {
+            audience
+        };
 
         match self.raft.state().task(&task) {
             Ok(Some(record)) => {
@@ -70,7 +86,12 @@ impl Leader {
     }
 
     /// Why a new spec is not proposed.
-    fn objection(&mut self, SignedSpec { spec, certificate, .. }: &SignedSpec) -> Option<(Kind, String)> {
+    fn objection(
+        &mut self,
+        SignedSpec {
+            spec, certificate, ..
+        }: &SignedSpec,
+    ) -> Option<(Kind, String)> {
         if let Err(why) = check_author(certificate.role, &spec.kind) {
             return Some((Kind::Denied, why.into()));
         }
@@ -80,10 +101,18 @@ impl Leader {
             None => leechers::removed_at(self.raft.state(), &spec.author).map(|at| at.is_some()),
         };
         match removed {
-            Ok(true) => Some((Kind::Denied, "its author was removed from the cluster".into())),
+            Ok(true) => Some((
+                Kind::Denied,
+                "its author was removed from the cluster".into(),
+            )),
             Err(e) => Some((Kind::Busy, e.to_string())),
-            _ if spec.not_after_ms <= self.link.log_ms() => Some((Kind::Timeout, "its deadline has passed".into())),
-            _ if self.work() >= MAX_WORK => Some((Kind::Busy, "the leader has too many proposals under way".into())),
+            _ if spec.not_after_ms <= self.link.log_ms() => {
+                Some((Kind::Timeout, "its deadline has passed".into()))
+            }
+            _ if self.work() >= MAX_WORK => Some((
+                Kind::Busy,
+                "the leader has too many proposals under way".into(),
+            )),
             _ => self.over_quota(&spec.author).map(|why| (Kind::Busy, why)),
         }
     }

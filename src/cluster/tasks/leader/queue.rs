@@ -88,7 +88,11 @@ impl PendingTasks {
         let turn = self.turns.give(record);
         let key = (turn.position, record.accepted_index, record.id);
         let input = record.spec.near();
-        let bytes = record.spec.params.get(BYTES).and_then(|bytes| bytes.parse().ok());
+        let bytes = record
+            .spec
+            .params
+            .get(BYTES)
+            .and_then(|bytes| bytes.parse().ok());
         let waiting = PendingTask {
             turn,
             wait: Wait::default(),
@@ -120,7 +124,9 @@ impl PendingTasks {
     /// The last task of a class that has more than its share of the queue, or else the last of all.
     fn next_to_displace(&self) -> Option<(&QueueKey, &PendingTask)> {
         let is_large = |waiting: &PendingTask| self.turns.waiting(waiting.turn.class) > CLASS_SHARE;
-        self.queue.iter().rfind(|(_, waiting)| self.large_classes == 0 || is_large(waiting))
+        self.queue
+            .iter()
+            .rfind(|(_, waiting)| self.large_classes == 0 || is_large(waiting))
     }
 
     /// Whether a task gets into a full queue: its class has less than its share and another has more, or its turn is before
@@ -128,7 +134,9 @@ impl PendingTasks {
     fn displaces(&self, record: &TaskRecord) -> bool {
         let turn = self.turns.next(record);
         self.large_classes > 0 && self.turns.waiting(turn.class) < CLASS_SHARE
-            || self.next_to_displace().is_some_and(|((last, ..), _)| turn.position < *last)
+            || self
+                .next_to_displace()
+                .is_some_and(|((last, ..), _)| turn.position < *last)
     }
 
     /// Removes a task that needs no assignment any more.
@@ -175,8 +183,12 @@ impl PendingTasks {
     }
 
     fn unqueue(&mut self, task: &TaskId) {
-        let Some(key) = self.keys.remove(task) else { return };
-        let Some(waiting) = self.queue.remove(&key) else { return };
+        let Some(key) = self.keys.remove(task) else {
+            return;
+        };
+        let Some(waiting) = self.queue.remove(&key) else {
+            return;
+        };
         self.turns.end(*task, waiting.turn);
         self.large_classes -= usize::from(self.turns.waiting(waiting.turn.class) == CLASS_SHARE);
 
@@ -189,7 +201,9 @@ impl PendingTasks {
 
     /// Moves a task to other lanes.
     pub fn set_wait(&mut self, key: QueueKey, wait: Wait) {
-        let Some(waiting) = self.queue.get_mut(&key) else { return };
+        let Some(waiting) = self.queue.get_mut(&key) else {
+            return;
+        };
         self.lanes.remove(key, waiting.turn.class, &waiting.wait);
         self.lanes.insert(key, waiting.turn.class, &wait);
         waiting.wait = wait;
@@ -202,9 +216,12 @@ impl PendingTasks {
 
     /// Replaces a task's query, and forgets the answers to the earlier one.
     pub fn set_query(&mut self, key: QueueKey, query: Option<Query>) {
-        let Some(waiting) = self.queue.get_mut(&key) else { return };
+        let Some(waiting) = self.queue.get_mut(&key) else {
+            return;
+        };
         waiting.holders.clear();
-        self.queries.extend(query.as_ref().map(|query| (query.id, key)));
+        self.queries
+            .extend(query.as_ref().map(|query| (query.id, key)));
         if let Some(earlier) = std::mem::replace(&mut waiting.query, query) {
             self.queries.remove(&earlier.id);
         }
@@ -250,7 +267,11 @@ impl Leader {
 
     /// The member on which the task's last attempt failed.
     fn last_tried(&self, record: &TaskRecord) -> Option<NodeId> {
-        if record.attempts == 0 { None } else { self.raft.state().task_tried(&record.id).ok()?.pop() }
+        if record.attempts == 0 {
+            None
+        } else {
+            self.raft.state().task_tried(&record.id).ok()?.pop()
+        }
     }
 
     /// Whether a connected member runs this kind on a machine that meets the needs.
@@ -271,11 +292,22 @@ impl Leader {
     pub fn refill(&mut self) {
         self.last_refill_ms = boot_ms();
         self.pending.turns.tidy();
-        let demands: HashMap<_, _> =
-            self.pending.queue.values().map(|waiting| (waiting.turn.class, waiting.demand.clone())).collect();
-        let mut runs: HashMap<_, _> = demands.iter().map(|(class, demand)| (*class, self.can_run(demand))).collect();
+        let demands: HashMap<_, _> = self
+            .pending
+            .queue
+            .values()
+            .map(|waiting| (waiting.turn.class, waiting.demand.clone()))
+            .collect();
+        let mut runs: HashMap<_, _> = demands
+            .iter()
+            .map(|(class, demand)| (*class, self.can_run(demand)))
+            .collect();
 
-        let idle = self.pending.queue.iter().filter(|(_, waiting)| !runs[&waiting.turn.class]);
+        let idle = self
+            .pending
+            .queue
+            .iter()
+            .filter(|(_, waiting)| !runs[&waiting.turn.class]);
         let idle: Vec<TaskId> = idle.skip(MAX_IDLE).map(|((.., task), _)| *task).collect();
         idle.iter().for_each(|task| self.pending.unqueue(task));
         self.pending.has_skipped |= !idle.is_empty();
@@ -291,24 +323,38 @@ impl Leader {
 
     /// [`Leader::can_run`], asked once for each class.
     fn runs_class(&mut self, known: &mut HashMap<TaskClass, bool>, record: &TaskRecord) -> bool {
-        *known.entry(TaskClass::of(&record.spec)).or_insert_with(|| self.can_run(&Demand::of(&record.spec)))
+        *known
+            .entry(TaskClass::of(&record.spec))
+            .or_insert_with(|| self.can_run(&Demand::of(&record.spec)))
     }
 
     /// Adds the next page of pending tasks; returns whether the queue got full before its end.
-    fn fill_in_order(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<bool, StateError> {
-        let page = self.raft.state().tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
+    fn fill_in_order(
+        &mut self,
+        classes: &mut HashMap<TaskClass, bool>,
+    ) -> Result<bool, StateError> {
+        let page =
+            self.raft
+                .state()
+                .tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
         let (more, mut full) = (page.len() == MAX_QUEUE, false);
         let mut refusals: HashMap<String, Option<String>> = HashMap::new();
         for record in page {
             self.deadlines.insert((record.spec.not_after_ms, record.id));
             let kind = &record.spec.kind;
-            let refusal = refusals.entry(kind.clone()).or_insert_with(|| self.refusal(kind)).clone();
+            let refusal = refusals
+                .entry(kind.clone())
+                .or_insert_with(|| self.refusal(kind))
+                .clone();
             let refusal = refusal.or_else(|| self.version_gone(&record));
-            if refusal.is_some_and(|why| !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)) {
+            if refusal.is_some_and(|why| {
+                !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)
+            }) {
                 continue;
             }
             let runs = self.runs_class(classes, &record);
-            let fits = self.has_capacity(runs, 2 * MAX_QUEUE) || self.pending.keys.contains_key(&record.id);
+            let fits = self.has_capacity(runs, 2 * MAX_QUEUE)
+                || self.pending.keys.contains_key(&record.id);
             full |= !fits && runs;
             self.pending.has_skipped |= !fits && !runs;
             if full {
@@ -329,9 +375,14 @@ impl Leader {
     /// Reads a page behind a full queue for the tasks of other authors and classes, which a new leader has never enqueued.
     fn search_backlog(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<(), StateError> {
         let after = self.pending.search_cursor.or(self.pending.cursor);
-        let page = self.raft.state().tasks_in(TaskState::Pending, after, MAX_QUEUE)?;
-        self.pending.search_cursor =
-            page.last().filter(|_| page.len() == MAX_QUEUE).map(|record| (record.accepted_index, record.id));
+        let page = self
+            .raft
+            .state()
+            .tasks_in(TaskState::Pending, after, MAX_QUEUE)?;
+        self.pending.search_cursor = page
+            .last()
+            .filter(|_| page.len() == MAX_QUEUE)
+            .map(|record| (record.accepted_index, record.id));
         for record in page {
             if self.runs_class(classes, &record) && self.pending.displaces(&record) {
                 self.deadlines.insert((record.spec.not_after_ms, record.id));
@@ -359,12 +410,32 @@ mod tests {
     };
 
     /// Logs `count` tasks of an author.
-    async fn log_tasks(leader: &Leader, author: PeerId, kind: &str, needs: &str, count: usize) -> Vec<TaskId> {
-        let params: BTreeMap<_, _> = (!needs.is_empty()).then(|| (NEEDS.into(), needs.into())).into_iter().collect();
-        let spec = submit::sign(&leader.link, kind, None, params, Duration::from_secs(600)).unwrap().spec;
-        let specs: Vec<_> = (0..count).map(|_| TaskSpec { author, nonce: random::bytes(), ..spec.clone() }).collect();
+    async fn log_tasks(
+        leader: &Leader,
+        author: PeerId,
+        kind: &str,
+        needs: &str,
+        count: usize,
+    ) -> Vec<TaskId> {
+        let params: BTreeMap<_, _> = (!needs.is_empty())
+            .then(|| (NEEDS.into(), needs.into()))
+            .into_iter()
+            .collect();
+        let spec = submit::sign(&leader.link, kind, None, params, Duration::from_secs(600))
+            .unwrap()
+            .spec;
+        let specs: Vec<_> = (0..count)
+            .map(|_| TaskSpec {
+                author,
+                nonce: random::bytes(),
+                ..spec.clone()
+            })
+            .collect();
         for part in specs.chunks(200) {
-            let commands = part.iter().map(|spec| Command::Submit { task: spec.id(), spec: spec.clone() });
+            let commands = part.iter().map(|spec| Command::Submit {
+                task: spec.id(),
+                spec: spec.clone(),
+            });
             leader.propose(commands.collect()).await.unwrap();
         }
         specs.iter().map(TaskSpec::id).collect()
@@ -374,29 +445,71 @@ mod tests {
     async fn leader_beside(master: &Node) -> Leader {
         master.cluster.init().await.unwrap();
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
-        let (node, peer, role, down) =
-            (NodeId::new(1, 98), PeerId::random(), Role::Worker, tokio::sync::mpsc::channel(64).0);
+        let (node, peer, role, down) = (
+            NodeId::new(1, 98),
+            PeerId::random(),
+            Role::Worker,
+            tokio::sync::mpsc::channel(64).0,
+        );
         // An absent worker may run any kind, so the real leader leaves the tasks pending.
-        let member = MemberInfo { peer, storage_id: [1; 16], role, addrs: Vec::new() };
-        leader.propose(vec![Command::Admit { member, token_id: [0; 16] }]).await.unwrap();
+        let member = MemberInfo {
+            peer,
+            storage_id: [1; 16],
+            role,
+            addrs: Vec::new(),
+        };
+        leader
+            .propose(vec![Command::Admit {
+                member,
+                token_id: [0; 16],
+            }])
+            .await
+            .unwrap();
         let kinds = vec!["slow".into(), "quick".into()];
-        let session = NewSession { id: 1, node, peer, role, kinds, capacity: 1, running: Vec::new(), down };
+        let session = NewSession {
+            id: 1,
+            node,
+            peer,
+            role,
+            kinds,
+            capacity: 1,
+            running: Vec::new(),
+            down,
+        };
         leader.handle_message(LeaderMsg::Session(Box::new(session)));
         leader
     }
 
     /// How many tasks come before one in the queue.
     fn position(leader: &Leader, task: TaskId) -> Option<usize> {
-        leader.pending.queue.keys().position(|(.., queued)| *queued == task)
+        leader
+            .pending
+            .queue
+            .keys()
+            .position(|(.., queued)| *queued == task)
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "slow; .ci/run slow runs it"]
     async fn a_backlog_keeps_no_other_tasks_out_of_the_queue() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let (mut leader, [author, other]) = (
+            leader_beside(&master).await,
+            [(); 2].map(|()| PeerId::random()),
+        );
         let mut backlog = log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE + 1).await;
-        backlog.sort_by_cached_key(|task| (leader.raft.state().task(task).unwrap().unwrap().accepted_index, *task));
+        backlog.sort_by_cached_key(|task| {
+            (
+                leader
+                    .raft
+                    .state()
+                    .task(task)
+                    .unwrap()
+                    .unwrap()
+                    .accepted_index,
+                *task,
+            )
+        });
         let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
         let of_other_kind = log_tasks(&leader, author, "quick", "", 1).await[0];
         // As after an election.
@@ -413,10 +526,14 @@ mod tests {
         assert_eq!(leader.pending.len(), 2 * MAX_QUEUE);
 
         // The tasks that they have displaced come back first.
-        backlog[..20].iter().for_each(|task| leader.pending.take(*task, NodeId::new(1, 98)));
+        backlog[..20]
+            .iter()
+            .for_each(|task| leader.pending.take(*task, NodeId::new(1, 98)));
         (0..2).for_each(|_| leader.refill());
-        let positions: Option<Vec<_>> =
-            backlog[2 * MAX_QUEUE - 20..].iter().map(|task| position(&leader, *task)).collect();
+        let positions: Option<Vec<_>> = backlog[2 * MAX_QUEUE - 20..]
+            .iter()
+            .map(|task| position(&leader, *task))
+            .collect();
         assert!(positions.is_some_and(|positions| positions.is_sorted()));
         drop(leader);
         master.stop().await;
@@ -437,7 +554,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn tasks_that_pass_a_backlog_cost_no_other_author_its_turn() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let (mut leader, [author, other]) = (
+            leader_beside(&master).await,
+            [(); 2].map(|()| PeerId::random()),
+        );
         let backlog = log_tasks(&leader, author, "slow", "", 50).await;
         backlog.iter().for_each(|task| leader.enqueue(*task));
         for task in log_tasks(&leader, author, "quick", "", 100).await {
@@ -445,15 +565,25 @@ mod tests {
             leader.pending.take(task, NodeId::new(1, 98));
         }
         leader.refill();
-        let (own, of_other) =
-            (log_tasks(&leader, author, "slow", "", 1).await[0], log_tasks(&leader, other, "slow", "", 1).await[0]);
-        [own, of_other].into_iter().for_each(|task| leader.enqueue(task));
-        assert_eq!([of_other, own].map(|task| position(&leader, task)), [Some(2), Some(51)]);
+        let (own, of_other) = (
+            log_tasks(&leader, author, "slow", "", 1).await[0],
+            log_tasks(&leader, other, "slow", "", 1).await[0],
+        );
+        [own, of_other]
+            .into_iter()
+            .for_each(|task| leader.enqueue(task));
+        assert_eq!(
+            [of_other, own].map(|task| position(&leader, task)),
+            [Some(2), Some(51)]
+        );
 
         // A third class waits for the backlog, but not for its later tasks.
         let third = log_tasks(&leader, other, "quick", "", 1).await[0];
         leader.enqueue(third);
-        log_tasks(&leader, author, "slow", "", 10).await.into_iter().for_each(|task| leader.enqueue(task));
+        log_tasks(&leader, author, "slow", "", 10)
+            .await
+            .into_iter()
+            .for_each(|task| leader.enqueue(task));
         assert_eq!(position(&leader, third), Some(52));
         drop(leader);
         master.stop().await;
@@ -463,18 +593,33 @@ mod tests {
     #[ignore = "slow; .ci/run slow runs it"]
     async fn a_displaced_task_gives_its_turn_back() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let (mut leader, [author, other]) = (
+            leader_beside(&master).await,
+            [(); 2].map(|()| PeerId::random()),
+        );
         log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
         (0..2).for_each(|_| leader.refill());
         let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
         of_other.iter().for_each(|task| leader.enqueue(*task));
-        let first: Vec<_> = leader.pending.queue.keys().take(100).map(|(.., task)| *task).collect();
+        let first: Vec<_> = leader
+            .pending
+            .queue
+            .keys()
+            .take(100)
+            .map(|(.., task)| *task)
+            .collect();
         for task in first {
             leader.pending.take(task, NodeId::new(1, 98));
-            leader.propose(vec![Command::Cancel { task }]).await.unwrap();
+            leader
+                .propose(vec![Command::Cancel { task }])
+                .await
+                .unwrap();
         }
         (0..4).for_each(|_| leader.refill());
-        let queued = of_other.iter().filter(|task| leader.pending.keys.contains_key(task)).count();
+        let queued = of_other
+            .iter()
+            .filter(|task| leader.pending.keys.contains_key(task))
+            .count();
         assert!(queued.abs_diff(MAX_QUEUE) <= 1, "{queued}");
         drop(leader);
         master.stop().await;
@@ -483,7 +628,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn tasks_with_many_different_needs_share_the_turns_of_their_author() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let (mut leader, [author, other]) = (
+            leader_beside(&master).await,
+            [(); 2].map(|()| PeerId::random()),
+        );
         for cores in 1..20 {
             let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
             leader.enqueue(task);

@@ -38,7 +38,8 @@ fn count(state: &State) -> Result<HashMap<PeerId, u64>, StateError> {
         let mut after = None;
         loop {
             let page = state.tasks(Some(of), after.as_ref(), PAGE)?;
-            page.iter().for_each(|record| *live.entry(record.spec.author).or_default() += 1);
+            page.iter()
+                .for_each(|record| *live.entry(record.spec.author).or_default() += 1);
             match page.last() {
                 Some(last) if page.len() == PAGE => after = Some(last.id),
                 _ => break,
@@ -56,16 +57,20 @@ impl Leader {
         }
         self.quota.counted_ms = now;
         let state = self.raft.state().clone();
-        let (limit, live) =
-            match settings::tasks_per_author(&state).and_then(|limit| Ok((limit, state.meta()?.live_tasks))) {
-                Ok(read) => read,
-                Err(e) => return tracing::error!("the tasks cannot be counted: {e}"),
-            };
+        let (limit, live) = match settings::tasks_per_author(&state)
+            .and_then(|limit| Ok((limit, state.meta()?.live_tasks)))
+        {
+            Ok(read) => read,
+            Err(e) => return tracing::error!("the tasks cannot be counted: {e}"),
+        };
         self.quota.limit = Some(limit);
         if live < limit {
             // Proposals that have failed were counted too.
             let most = live + self.work() as u64;
-            self.quota.live.values_mut().for_each(|own| *own = most.min(*own));
+            self.quota
+                .live
+                .values_mut()
+                .for_each(|own| *own = most.min(*own));
             return self.quota.live.retain(|_, own| *own > 0);
         }
         self.quota.counting = true;

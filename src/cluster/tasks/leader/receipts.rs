@@ -33,7 +33,10 @@ pub(super) enum Notice {
 /// Starts the task that publishes them.
 pub(super) fn start(submitter: &Arc<Submitter>) -> mpsc::Sender<Notice> {
     let (bodies, queue) = mpsc::channel(QUEUE);
-    submitter.link.tasks.spawn("receipts", run(submitter.clone(), queue));
+    submitter
+        .link
+        .tasks
+        .spawn("receipts", run(submitter.clone(), queue));
     bodies
 }
 
@@ -55,7 +58,9 @@ async fn publish(submitter: &Submitter, due: Vec<Notice>) -> Result<(), ClusterE
     let mut signed: BTreeMap<Audience, Vec<Receipt>> = BTreeMap::new();
     for notice in due {
         match notice {
-            Notice::Receipt(Audience::BatchAuthor(author), body) => batched.entry(author).or_default().push(*body),
+            Notice::Receipt(Audience::BatchAuthor(author), body) => {
+                batched.entry(author).or_default().push(*body)
+            }
             Notice::Receipt(audience, body) => {
                 let receipt = body.sign(link.certificate(), link.repo.keypair())?;
                 receipts.note(receipt.clone());
@@ -63,7 +68,10 @@ async fn publish(submitter: &Submitter, due: Vec<Notice>) -> Result<(), ClusterE
             }
             Notice::Refusal(author, body) if author == link.peer => receipts.note_refusal(body),
             Notice::Refusal(author, body) => {
-                let payloads = Payload::pack(vec![body.sign(link.certificate(), link.repo.keypair())?], random::u64);
+                let payloads = Payload::pack(
+                    vec![body.sign(link.certificate(), link.repo.keypair())?],
+                    random::u64,
+                );
                 publisher::publish(link, &refusals_topic(&link.cluster, author), payloads).await?;
             }
         }
@@ -73,12 +81,21 @@ async fn publish(submitter: &Submitter, due: Vec<Notice>) -> Result<(), ClusterE
         publish_batches(submitter, author, bodies).await?;
     }
     for (audience, items) in signed {
-        publisher::publish(link, &audience.topic(&link.cluster), Payload::pack(items, random::u64)).await?;
+        publisher::publish(
+            link,
+            &audience.topic(&link.cluster),
+            Payload::pack(items, random::u64),
+        )
+        .await?;
     }
     Ok(())
 }
 
-async fn publish_batches(submitter: &Submitter, author: PeerId, bodies: Vec<ReceiptBody>) -> Result<(), ClusterError> {
+async fn publish_batches(
+    submitter: &Submitter,
+    author: PeerId,
+    bodies: Vec<ReceiptBody>,
+) -> Result<(), ClusterError> {
     let Submitter { link, receipts, .. } = submitter;
     let topic = Audience::BatchAuthor(author).topic(&link.cluster);
 
@@ -118,21 +135,45 @@ mod tests {
         let mut leader = Leader::new(&master.services().tasks, bodies);
         leader.ready = true;
         // `None` is a task that an earlier leader has accepted.
-        let cases = [(Some(Via::Direct), false, false), (Some(Via::Gossip), true, true)];
-        for (via, in_job, gossiped) in cases.into_iter().chain([(None, true, false), (None, false, true)]) {
+        let cases = [
+            (Some(Via::Direct), false, false),
+            (Some(Via::Gossip), true, true),
+        ];
+        for (via, in_job, gossiped) in cases
+            .into_iter()
+            .chain([(None, true, false), (None, false, true)])
+        {
             // It stays pending.
             let mut params = BTreeMap::from([("ipfs-kit.needs".to_owned(), "absent".to_owned())]);
             params.extend(in_job.then(|| (IN_JOB.to_owned(), String::new())));
-            let id = master.cluster.submit("noop", None, params, Via::Direct, LIMIT).await.unwrap().id;
+            let id = master
+                .cluster
+                .submit("noop", None, params, Via::Direct, LIMIT)
+                .await
+                .unwrap()
+                .id;
             leader.submitted_via.extend(via.map(|via| (id, via)));
             leader.reload();
-            link.propose_one(Command::Cancel { task: id }, LIMIT).await.unwrap();
-            leader.handle_event(Event::TaskEnded { id, state: TaskState::Cancelled, attempt: None });
-            assert_eq!(receipts.try_recv().is_ok(), gossiped, "{via:?}, in a job: {in_job}");
+            link.propose_one(Command::Cancel { task: id }, LIMIT)
+                .await
+                .unwrap();
+            leader.handle_event(Event::TaskEnded {
+                id,
+                state: TaskState::Cancelled,
+                attempt: None,
+            });
+            assert_eq!(
+                receipts.try_recv().is_ok(),
+                gossiped,
+                "{via:?}, in a job: {in_job}"
+            );
 
             leader.submitted_via.insert(id, Via::Direct);
             leader.reload();
-            assert!(leader.submitted_via.is_empty(), "a task whose end was missed is forgotten");
+            assert!(
+                leader.submitted_via.is_empty(),
+                "a task whose end was missed is forgotten"
+            );
         }
         drop(leader);
         master.stop().await;

@@ -29,21 +29,34 @@ struct Account {
 
 impl Account {
     fn has_slot(&self, kind: &str) -> bool {
-        self.slots.get(kind).is_none_or(|slots| amount(&self.tasks, kind) < *slots)
+        self.slots
+            .get(kind)
+            .is_none_or(|slots| amount(&self.tasks, kind) < *slots)
     }
 
     /// The features of which too little is free for a task.
     fn lacking<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a str> {
-        let is_earmarked = move |name: &str| self.earmarked.iter().any(|earmarked| earmarked == name);
-        let takes_core = !names_cores(needs) && (amount(&self.reserved, CORES) > 0 || is_earmarked(CORES));
-        needs.amounts().chain(takes_core.then_some((CORES, 1))).filter_map(move |(name, wanted)| {
-            let used = amount(&self.reserved, name).saturating_add(if name == CORES { self.unsized_tasks } else { 0 });
-            (is_earmarked(name) || used.saturating_add(wanted) > *self.features.get(name)?).then_some(name)
-        })
+        let is_earmarked =
+            move |name: &str| self.earmarked.iter().any(|earmarked| earmarked == name);
+        let takes_core =
+            !names_cores(needs) && (amount(&self.reserved, CORES) > 0 || is_earmarked(CORES));
+        needs
+            .amounts()
+            .chain(takes_core.then_some((CORES, 1)))
+            .filter_map(move |(name, wanted)| {
+                let used = amount(&self.reserved, name).saturating_add(if name == CORES {
+                    self.unsized_tasks
+                } else {
+                    0
+                });
+                (is_earmarked(name) || used.saturating_add(wanted) > *self.features.get(name)?)
+                    .then_some(name)
+            })
     }
 
     fn count(&mut self, kind: &str, needs: &Needs, change: fn(u64, u64) -> u64) {
-        let apply = |amounts: &mut Amounts, name: &str, by| match change(amount(amounts, name), by) {
+        let apply = |amounts: &mut Amounts, name: &str, by| match change(amount(amounts, name), by)
+        {
             0 => amounts.remove(name),
             sum => amounts.insert(name.into(), sum),
         };
@@ -84,7 +97,9 @@ impl Reservations {
         let account = self.members.entry(node).or_default();
         account.features = features.into_iter().collect();
         let slots = kinds.iter().filter_map(|entry| handlers::read_slots(entry));
-        account.slots = slots.map(|(kind, slots)| (kind.to_owned(), slots)).collect();
+        account.slots = slots
+            .map(|(kind, slots)| (kind.to_owned(), slots))
+            .collect();
     }
 
     pub fn forget(&mut self, node: NodeId) {
@@ -93,7 +108,9 @@ impl Reservations {
 
     /// How many attempts a member has, proposed assignments included.
     pub fn load(&self, node: NodeId) -> u32 {
-        self.members.get(&node).map_or(0, |account| account.tasks.values().sum::<u64>() as u32)
+        self.members
+            .get(&node)
+            .map_or(0, |account| account.tasks.values().sum::<u64>() as u32)
     }
 
     pub fn member_of(&self, task: &TaskId) -> Option<NodeId> {
@@ -102,7 +119,10 @@ impl Reservations {
 
     pub fn reserve(&mut self, task: TaskId, node: NodeId, kind: &str, needs: Needs) {
         self.release(&task);
-        self.members.entry(node).or_default().count(kind, &needs, u64::saturating_add);
+        self.members
+            .entry(node)
+            .or_default()
+            .count(kind, &needs, u64::saturating_add);
         self.tasks.insert(task, (node, kind.into(), needs));
         self.changed.insert(node);
     }
@@ -117,21 +137,34 @@ impl Reservations {
     }
 
     pub fn retain(&mut self, keep: impl Fn(&TaskId) -> bool) {
-        let ended: Vec<TaskId> = self.tasks.keys().filter(|task| !keep(task)).copied().collect();
+        let ended: Vec<TaskId> = self
+            .tasks
+            .keys()
+            .filter(|task| !keep(task))
+            .copied()
+            .collect();
         ended.iter().for_each(|task| self.release(task));
     }
 
     /// What other tasks have taken of a member, so that this one has to wait.
     pub fn obstacle<'a>(&'a self, node: NodeId, kind: &str, needs: &'a Needs) -> Option<&'a str> {
         let account = self.members.get(&node)?;
-        if account.has_slot(kind) { account.lacking(needs).next() } else { Some("slots for this kind") }
+        if account.has_slot(kind) {
+            account.lacking(needs).next()
+        } else {
+            Some("slots for this kind")
+        }
     }
 
     /// Keeps what a task lacks on a member for it until [`Reservations::end_round`], so that it does not starve. Returns
     /// false if it lacks nothing there, or if the member is kept for another task.
     pub fn earmark(&mut self, node: NodeId, needs: &Needs) -> bool {
-        let Some(account) = self.members.get_mut(&node) else { return false };
-        if needs.amounts().next().is_none() || !account.earmarked.is_empty() || account.lacking(needs).next().is_none()
+        let Some(account) = self.members.get_mut(&node) else {
+            return false;
+        };
+        if needs.amounts().next().is_none()
+            || !account.earmarked.is_empty()
+            || account.lacking(needs).next().is_none()
         {
             return false;
         }
@@ -144,7 +177,9 @@ impl Reservations {
     /// Removes the earmarks, and returns the members that had some.
     pub fn end_round(&mut self) -> Vec<NodeId> {
         for node in &self.earmarked {
-            self.members.entry(*node).and_modify(|account| account.earmarked.clear());
+            self.members
+                .entry(*node)
+                .and_modify(|account| account.earmarked.clear());
         }
         std::mem::take(&mut self.earmarked)
     }
@@ -164,7 +199,9 @@ mod tests {
     fn member_with(tasks: &[&str]) -> Reservations {
         let mut all = Reservations::default();
         all.offer(NODE, &["#cores=4".into(), "#gpus=2".into(), "#ssd".into()]);
-        (0..).zip(tasks).for_each(|(n, text)| all.reserve(TaskId([n; 32]), NODE, "a", needs(text)));
+        (0..)
+            .zip(tasks)
+            .for_each(|(n, text)| all.reserve(TaskId([n; 32]), NODE, "a", needs(text)));
         all
     }
 
@@ -180,7 +217,11 @@ mod tests {
             (&["gpus=2 ssd"], "ssd", None),
         ] {
             let mut all = member_with(running);
-            assert_eq!(all.obstacle(NODE, "a", &needs(next)), obstacle, "{next} beside {running:?}");
+            assert_eq!(
+                all.obstacle(NODE, "a", &needs(next)),
+                obstacle,
+                "{next} beside {running:?}"
+            );
             all.retain(|_| false);
             assert_eq!(all.obstacle(NODE, "a", &needs(next)), None);
         }

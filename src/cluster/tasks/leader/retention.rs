@@ -39,12 +39,17 @@ impl Retention {
 
     /// Why another task of this author is refused, if it is.
     pub fn refusal(&self, author: &PeerId) -> Option<String> {
-        self.refused.as_ref()?.contains(author).then(|| tasks_full(Some(*author)).message)
+        self.refused
+            .as_ref()?
+            .contains(author)
+            .then(|| tasks_full(Some(*author)).message)
     }
 
     /// The alert of a full state.
     pub fn problem(&self) -> Option<Alert> {
-        self.refused.as_ref().map(|authors| tasks_full(authors.first().copied()))
+        self.refused
+            .as_ref()
+            .map(|authors| tasks_full(authors.first().copied()))
     }
 }
 
@@ -52,10 +57,21 @@ impl Retention {
 fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
     let start = TaskId(random::bytes());
     let mut sample = state.tasks(None, Some(&start), SAMPLE)?;
-    sample.extend(state.tasks(None, None, SAMPLE - sample.len())?.into_iter().filter(|record| record.id <= start));
+    sample.extend(
+        state
+            .tasks(None, None, SAMPLE - sample.len())?
+            .into_iter()
+            .filter(|record| record.id <= start),
+    );
     let mut counts = HashMap::<PeerId, usize>::new();
-    sample.iter().for_each(|record| *counts.entry(record.spec.author).or_default() += 1);
-    let mut authors: Vec<PeerId> = counts.keys().copied().filter(|author| counts[author] >= MANY).collect();
+    sample
+        .iter()
+        .for_each(|record| *counts.entry(record.spec.author).or_default() += 1);
+    let mut authors: Vec<PeerId> = counts
+        .keys()
+        .copied()
+        .filter(|author| counts[author] >= MANY)
+        .collect();
     authors.sort_unstable_by_key(|author| std::cmp::Reverse(counts[author]));
     Ok(authors)
 }
@@ -65,17 +81,26 @@ async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, C
     let records = || raft.state().meta().map(|meta| meta.tasks).map_err(storage);
     // The time is read once; otherwise every few tasks that become due would cost a command.
     let now_ms = raft.now_ms();
-    let is_due = || Ok::<_, ClusterError>(records()? > PRUNE_ABOVE && raft.state().can_prune(now_ms).map_err(storage)?);
+    let is_due = || {
+        Ok::<_, ClusterError>(
+            records()? > PRUNE_ABOVE && raft.state().can_prune(now_ms).map_err(storage)?,
+        )
+    };
     if records()? < most && !is_due()? {
         return Ok(None);
     }
     let state = raft.state().clone();
-    let authors =
-        spawn_blocking(move || main_authors(&state)).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    let authors = spawn_blocking(move || main_authors(&state))
+        .await
+        .map_err(|_| ClusterError::Stopped)?
+        .map_err(storage)?;
     for _ in 0..MAX_COMMANDS {
         // Copies of a result go with its record.
         let results = !settings::copy_results(raft.state()).map_err(storage)?;
-        let request = Request::once(Command::Prune { authors: authors.clone(), results });
+        let request = Request::once(Command::Prune {
+            authors: authors.clone(),
+            results,
+        });
         // The next check repeats a failed proposal.
         if !is_due()? || raft.propose(vec![request]).await.is_err() {
             break;
@@ -94,7 +119,12 @@ impl Leader {
         let raft = self.raft.clone();
         self.start(async move {
             let refused = prune_to_limit(&raft, MAX_TASKS).await;
-            Completion::Pruned(refused.inspect_err(|e| tracing::error!("the tasks cannot be read: {e}")).ok().flatten())
+            Completion::Pruned(
+                refused
+                    .inspect_err(|e| tracing::error!("the tasks cannot be read: {e}"))
+                    .ok()
+                    .flatten(),
+            )
         });
     }
 }
@@ -115,35 +145,77 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     async fn run(node: &Node) -> TaskId {
-        node.cluster.submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT).await.unwrap().id
+        node.cluster
+            .submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT)
+            .await
+            .unwrap()
+            .id
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_author_with_many_records_loses_its_transient_ones_and_is_refused_first() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (leecher, raft) = (Node::joined(&master, Role::Leecher).await, master.cluster.raft().unwrap());
-        let level = Command::Prune { authors: Vec::new(), results: true }.level();
-        poll("the feature level", async || (raft.state().level().unwrap() >= level).then_some(())).await;
-        let plain = master.cluster.submit("noop", None, [].into(), Via::Direct, LIMIT).await.unwrap().id;
+        let (leecher, raft) = (
+            Node::joined(&master, Role::Leecher).await,
+            master.cluster.raft().unwrap(),
+        );
+        let level = Command::Prune {
+            authors: Vec::new(),
+            results: true,
+        }
+        .level();
+        poll("the feature level", async || {
+            (raft.state().level().unwrap() >= level).then_some(())
+        })
+        .await;
+        let plain = master
+            .cluster
+            .submit("noop", None, [].into(), Via::Direct, LIMIT)
+            .await
+            .unwrap()
+            .id;
         let of_another = run(&leecher).await;
         let many = futures::future::join_all((0..PRUNE_ABOVE).map(|_| run(&master))).await;
 
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
-        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
+        leader
+            .retention
+            .checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
         let author = leader.link.peer;
         assert!(leader.over_quota(&author).unwrap().contains("records"));
-        assert_eq!(leader.over_quota(&leecher.cluster.link().unwrap().peer), None);
-        assert!(leader.retention.problem().unwrap().message.contains(&author.to_string()));
+        assert_eq!(
+            leader.over_quota(&leecher.cluster.link().unwrap().peer),
+            None
+        );
+        assert!(
+            leader
+                .retention
+                .problem()
+                .unwrap()
+                .message
+                .contains(&author.to_string())
+        );
 
         master.cluster.set_clock_wrong(180_000);
-        poll("the records are pruned", async || (raft.state().meta().unwrap().tasks == 2).then_some(())).await;
-        assert_eq!(master.cluster.task(many[0]).await.unwrap_err().kind(), Kind::NotFound);
+        poll("the records are pruned", async || {
+            (raft.state().meta().unwrap().tasks == 2).then_some(())
+        })
+        .await;
+        assert_eq!(
+            master.cluster.task(many[0]).await.unwrap_err().kind(),
+            Kind::NotFound
+        );
         for kept in [plain, of_another] {
             master.cluster.task(kept).await.unwrap();
         }
-        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
-        assert_eq!((leader.over_quota(&author), leader.retention.problem()), (None, None));
+        leader
+            .retention
+            .checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
+        assert_eq!(
+            (leader.over_quota(&author), leader.retention.problem()),
+            (None, None)
+        );
         drop(leader);
         leecher.stop().await;
         master.stop().await;

@@ -59,8 +59,13 @@ impl Leader {
             }
         }
 
-        let mut round = Round { now, ..Round::default() };
-        let holders = mem::take(&mut self.pending.lanes.woken).into_iter().map(Target::Holder);
+        let mut round = Round {
+            now,
+            ..Round::default()
+        };
+        let holders = mem::take(&mut self.pending.lanes.woken)
+            .into_iter()
+            .map(Target::Holder);
         self.serve_lanes(&mut round, holders.chain([Target::Any]));
         // Inputs move only to the slots that tasks with a local input have left free.
         self.serve_lanes(&mut round, [Target::Spare]);
@@ -75,18 +80,39 @@ impl Leader {
     pub(super) fn choose_at_once(&mut self, demand: Arc<Demand>, now: u64) -> Option<NodeId> {
         self.update_slots(now);
         let holders = BTreeSet::new();
-        let task =
-            Seeker { demand, target: Target::Any, position: None, holders, avoid: None, attempts: 0, waited_ms: 0 };
-        self.choose(&Round { now, ..Round::default() }, &task)
+        let task = Seeker {
+            demand,
+            target: Target::Any,
+            position: None,
+            holders,
+            avoid: None,
+            attempts: 0,
+            waited_ms: 0,
+        };
+        self.choose(
+            &Round {
+                now,
+                ..Round::default()
+            },
+            &task,
+        )
     }
 
     /// Reviews the tasks that wait for a holder which has left, is drained or has fallen silent.
     fn leave_closed_holders(&mut self, now: u64) {
         let lanes = &self.pending.lanes;
-        let heads = Vec::from_iter(lanes.woken.iter().flat_map(|node| lanes.heads(Target::Holder(*node))));
+        let heads = Vec::from_iter(
+            lanes
+                .woken
+                .iter()
+                .flat_map(|node| lanes.heads(Target::Holder(*node))),
+        );
 
         for (first, lane) in heads {
-            let (Target::Holder(node), Some(task)) = (lane.0, self.pending.queue.get(&first)) else { continue };
+            let (Target::Holder(node), Some(task)) = (lane.0, self.pending.queue.get(&first))
+            else {
+                continue;
+            };
             let demand = task.demand.clone();
             if !self.is_worth_waiting_for(node, &demand, now) {
                 for key in Vec::from_iter(self.pending.lanes.after(lane, first).chain([first])) {
@@ -97,12 +123,22 @@ impl Leader {
     }
 
     fn serve_lanes(&mut self, round: &mut Round, targets: impl IntoIterator<Item = Target>) {
-        let mut heads = BTreeSet::from_iter(targets.into_iter().flat_map(|target| self.pending.lanes.heads(target)));
+        let mut heads = BTreeSet::from_iter(
+            targets
+                .into_iter()
+                .flat_map(|target| self.pending.lanes.heads(target)),
+        );
         while let Some((key, lane)) = heads.pop_first() {
             if round.chosen.len() == MAX_ASSIGN {
                 self.pending.lanes.wake_target(lane.0);
             } else if self.serve(round, key, lane) {
-                heads.extend(self.pending.lanes.after(lane, key).next().map(|next| (next, lane)));
+                heads.extend(
+                    self.pending
+                        .lanes
+                        .after(lane, key)
+                        .next()
+                        .map(|next| (next, lane)),
+                );
             }
         }
     }
@@ -110,7 +146,9 @@ impl Leader {
     /// Tries to assign a task; returns whether the next one of its lane is tried too.
     fn serve(&mut self, round: &mut Round, key: QueueKey, lane: Lane) -> bool {
         // Another of its lanes may have assigned it.
-        let Some(queued) = self.pending.queue.get(&key) else { return true };
+        let Some(queued) = self.pending.queue.get(&key) else {
+            return true;
+        };
         let has_input = queued.input.is_some();
         let task = Seeker {
             demand: queued.demand.clone(),
@@ -121,14 +159,17 @@ impl Leader {
             attempts: queued.attempts,
             waited_ms: round.now.saturating_sub(queued.since_ms),
         };
-        let Some(node) = self.choose(round, &task) else { return self.keep_waiting(round, &task) };
+        let Some(node) = self.choose(round, &task) else {
+            return self.keep_waiting(round, &task);
+        };
 
         let (.., id) = key;
         if has_input {
             self.pending.held.insert(id, task.holders.contains(&node));
         }
         self.pending.take(id, node);
-        self.reservations.reserve(id, node, &task.demand.kind, task.demand.needs.clone());
+        self.reservations
+            .reserve(id, node, &task.demand.kind, task.demand.needs.clone());
         self.update_slots(round.now);
         round.chosen.push((id, node, task.attempts + 1));
         true
@@ -153,13 +194,21 @@ impl Leader {
         }
 
         // The next task may take the slot that this one avoids.
-        task.avoid.and_then(|node| self.rank(node, demand, round.now)).is_some_and(|rank| !rank.is_full)
+        task.avoid
+            .and_then(|node| self.rank(node, demand, round.now))
+            .is_some_and(|rank| !rank.is_full)
     }
 
     /// The first tasks of the lanes that wait for a holder and come before `task`.
     fn earlier_at(&self, holder: NodeId, task: &Seeker) -> Vec<QueueKey> {
-        let heads = self.pending.lanes.heads(Target::Holder(holder)).map(|(key, _)| key);
-        heads.filter(|key| task.position.is_none_or(|position| *key < position)).collect()
+        let heads = self
+            .pending
+            .lanes
+            .heads(Target::Holder(holder))
+            .map(|(key, _)| key);
+        heads
+            .filter(|key| task.position.is_none_or(|position| *key < position))
+            .collect()
     }
 
     /// Keeps `task` from taking what earlier tasks lack on their holder.
@@ -183,7 +232,9 @@ impl Leader {
             // A retry waits for another member, also for a full one.
             nodes.extend(self.open_members(demand, role, NodeId(0), 2, now));
         }
-        nodes.iter().for_each(|node| self.earmark_for_earlier(*node, task));
+        nodes
+            .iter()
+            .for_each(|node| self.earmark_for_earlier(*node, task));
         if is_for_holders {
             return nodes;
         }
@@ -201,7 +252,9 @@ impl Leader {
             }
 
             // A member whose rank has fallen comes again.
-            let Some(rank) = rank.filter(|rank| *rank <= listed) else { continue };
+            let Some(rank) = rank.filter(|rank| *rank <= listed) else {
+                continue;
+            };
             nodes.push(rank.node);
             if !rank.is_full && Some(rank.node) != task.avoid {
                 break;
@@ -216,20 +269,39 @@ impl Leader {
         let (nodes, waited_ms) = if self.runs(kind) {
             // The task's lane has decided whether it waits for a holder.
             (self.shortlist(task, round.now), PATIENCE_MS)
-        } else if self.absent_workers(round.now) == AbsentWorkers::None && !self.view.is_suspended(kind) {
+        } else if self.absent_workers(round.now) == AbsentWorkers::None
+            && !self.view.is_suspended(kind)
+        {
             // The scheduler lets any worker fail it.
-            let open = self.view.workers.keys().copied().filter(|node| self.is_open(*node, round.now));
+            let open = self
+                .view
+                .workers
+                .keys()
+                .copied()
+                .filter(|node| self.is_open(*node, round.now));
             (open.take(SHORTLIST).collect(), task.waited_ms)
         } else {
             return None;
         };
 
-        let wanted = TaskRequirements { kind, holders: &task.holders, avoid: task.avoid, waited_ms, all_here: true };
-        let among = |workers: &[WorkerView<'_>]| match self.reliability.choose(&wanted, workers, round.now) {
-            Placement::Assign(node) => Some(node),
-            Placement::Wait => None,
+        let wanted = TaskRequirements {
+            kind,
+            holders: &task.holders,
+            avoid: task.avoid,
+            waited_ms,
+            all_here: true,
         };
-        let mut workers = Vec::from_iter(nodes.into_iter().filter_map(|node| self.worker_view(node, &task.demand)));
+        let among =
+            |workers: &[WorkerView<'_>]| match self.reliability.choose(&wanted, workers, round.now)
+            {
+                Placement::Assign(node) => Some(node),
+                Placement::Wait => None,
+            };
+        let mut workers = Vec::from_iter(
+            nodes
+                .into_iter()
+                .filter_map(|node| self.worker_view(node, &task.demand)),
+        );
 
         among(&workers).or_else(|| {
             for worker in &mut workers {
@@ -247,14 +319,30 @@ impl Leader {
     fn may_prefetch(&self, round: &Round, task: &Seeker, worker: &WorkerView<'_>) -> bool {
         task.attempts == 0
             && self.earlier_at(worker.node, task).is_empty()
-            && !round.unmet.values().any(|demand| demand.is_met_by(worker.kinds))
+            && !round
+                .unmet
+                .values()
+                .any(|demand| demand.is_met_by(worker.kinds))
     }
 
     /// Shows an open member to the scheduler; as full, if other tasks have reserved what this one needs.
     fn worker_view(&self, node: NodeId, demand: &Demand) -> Option<WorkerView<'_>> {
         let session = self.sessions.get(&node)?;
-        let has_obstacle = self.reservations.obstacle(node, &demand.kind, &demand.needs).is_some();
-        let load = if has_obstacle { u32::MAX } else { self.reservations.load(node) };
-        Some(WorkerView { node, kinds: &session.kinds, capacity: session.capacity, load, open: true })
+        let has_obstacle = self
+            .reservations
+            .obstacle(node, &demand.kind, &demand.needs)
+            .is_some();
+        let load = if has_obstacle {
+            u32::MAX
+        } else {
+            self.reservations.load(node)
+        };
+        Some(WorkerView {
+            node,
+            kinds: &session.kinds,
+            capacity: session.capacity,
+            load,
+            open: true,
+        })
     }
 }

@@ -29,7 +29,11 @@ impl Demand {
     pub fn of(spec: &TaskSpec) -> Arc<Self> {
         // A spec of the first release may have another use for the parameter.
         let needs = Needs::of(&spec.params).unwrap_or_default();
-        Arc::new(Demand { class: TaskClass::of(spec), kind: spec.kind.clone(), needs })
+        Arc::new(Demand {
+            class: TaskClass::of(spec),
+            kind: spec.kind.clone(),
+            needs,
+        })
     }
 
     pub fn is_met_by(&self, offers: &[String]) -> bool {
@@ -67,7 +71,13 @@ impl SlotIndex {
 
     /// The best member with capacity, or the best after another.
     pub fn next_free(&self, after: Option<Rank>) -> Option<Rank> {
-        self.free.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).next().copied()
+        self.free
+            .range((
+                after.map_or(Bound::Unbounded, Bound::Excluded),
+                Bound::Unbounded,
+            ))
+            .next()
+            .copied()
     }
 }
 
@@ -102,11 +112,19 @@ impl Leader {
     /// The index of a demand, which is built at its first use.
     pub(super) fn index(&mut self, demand: &Arc<Demand>, role: Role, now: u64) -> &mut SlotIndex {
         let key = (demand.class, role);
-        let mut new = SlotIndex { demand: demand.clone(), able: BTreeMap::new(), free: BTreeSet::new() };
+        let mut new = SlotIndex {
+            demand: demand.clone(),
+            able: BTreeMap::new(),
+            free: BTreeSet::new(),
+        };
 
         if !self.slots.indexes.contains_key(&key) {
             for node in Vec::from_iter(self.view.offering(role, &demand.kind)) {
-                if self.sessions.get(&node).is_some_and(|session| demand.is_met_by(&session.kinds)) {
+                if self
+                    .sessions
+                    .get(&node)
+                    .is_some_and(|session| demand.is_met_by(&session.kinds))
+                {
                     new.set(node, self.rank(node, demand, now));
                 }
             }
@@ -128,8 +146,14 @@ impl Leader {
     ) -> Vec<NodeId> {
         self.index(demand, role, now);
         let able = &self.slots.indexes[&(demand.class, role)].able;
-        let circle = able.range(first..).chain(able.range(..first)).map(|(node, _)| *node);
-        circle.filter(|node| self.is_open(*node, now)).take(most).collect()
+        let circle = able
+            .range(first..)
+            .chain(able.range(..first))
+            .map(|(node, _)| *node);
+        circle
+            .filter(|node| self.is_open(*node, now))
+            .take(most)
+            .collect()
     }
 
     /// A member's present rank; `None` if it cannot take such a task now.
@@ -137,9 +161,16 @@ impl Leader {
         let capacity = self.sessions.get(&node)?.capacity;
         let load = self.reservations.load(node);
         let is_full = load >= capacity;
-        let limit = if is_full { self.prefetch.window(node, &demand.kind, capacity) } else { capacity };
+        let limit = if is_full {
+            self.prefetch.window(node, &demand.kind, capacity)
+        } else {
+            capacity
+        };
 
-        let has_obstacle = self.reservations.obstacle(node, &demand.kind, &demand.needs).is_some();
+        let has_obstacle = self
+            .reservations
+            .obstacle(node, &demand.kind, &demand.needs)
+            .is_some();
         if load >= limit || has_obstacle || self.draining.contains(&node) {
             return None;
         }
@@ -150,12 +181,21 @@ impl Leader {
 
         let is_unreliable = self.reliability.is_unreliable(node, now);
         let share = (u64::from(load) << 32) / u64::from(limit);
-        Some(Rank { is_full, is_unreliable, share, limit: Reverse(limit), node })
+        Some(Rank {
+            is_full,
+            is_unreliable,
+            share,
+            limit: Reverse(limit),
+            node,
+        })
     }
 
     pub(super) fn rank_again(&mut self, node: NodeId, now: u64) {
         let mut indexes = mem::take(&mut self.slots.indexes);
-        for index in indexes.values_mut().filter(|index| index.able.contains_key(&node)) {
+        for index in indexes
+            .values_mut()
+            .filter(|index| index.able.contains_key(&node))
+        {
             let rank = self.rank(node, &index.demand, now);
             index.set(node, rank);
         }
@@ -173,7 +213,9 @@ impl Leader {
     /// Offers the slots of silent members again once they are heard.
     pub(super) fn check_silent(&mut self, now: u64) {
         let silent = mem::take(&mut self.slots.silent);
-        let (heard, silent): (BTreeSet<_>, _) = silent.into_iter().partition(|node| self.is_open(*node, now));
+        let (heard, silent): (BTreeSet<_>, _) = silent
+            .into_iter()
+            .partition(|node| self.is_open(*node, now));
         self.slots.silent = silent;
         self.reservations.changed.extend(heard);
     }

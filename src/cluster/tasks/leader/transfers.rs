@@ -42,7 +42,9 @@ impl Leader {
         while self.work() + wanted.len() < MAX_WORK / 2
             && let Some(key @ (.., task)) = self.pending.unsized_inputs.pop_first()
         {
-            let Some(waiting) = self.pending.queue.get_mut(&key) else { continue };
+            let Some(waiting) = self.pending.queue.get_mut(&key) else {
+                continue;
+            };
             if let (InputSize::Unasked, Some(input), Some(holder)) =
                 (waiting.size, waiting.input, waiting.holders.first())
             {
@@ -59,7 +61,9 @@ impl Leader {
         self.pending.unsized_inputs.extend(postponed);
 
         for (holder, (tasks, inputs)) in wanted {
-            let Some(peer) = self.sessions.get(&holder).map(|session| session.peer) else { continue };
+            let Some(peer) = self.sessions.get(&holder).map(|session| session.peer) else {
+                continue;
+            };
             let (link, data) = (self.link.clone(), self.data.clone());
             self.start(async move {
                 match inquiry::ask(&link, &*data, peer, WorkerRequest::Sizes(inputs)).await {

@@ -26,7 +26,10 @@ pub struct TaskClass {
 impl TaskClass {
     pub fn of(spec: &TaskSpec) -> Self {
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
-        TaskClass { kind: hasher.hash_one(&spec.kind), needs: hasher.hash_one(spec.params.get(NEEDS)) }
+        TaskClass {
+            kind: hasher.hash_one(&spec.kind),
+            needs: hasher.hash_one(spec.params.get(NEEDS)),
+        }
     }
 }
 
@@ -54,13 +57,19 @@ pub struct Turns {
 impl Turns {
     /// The current turn of a class, which does not pass a task that waits.
     fn current(&self, class: TaskClass) -> i64 {
-        self.waiting.get(&class).and_then(BTreeSet::first).map_or(self.now, |(first, _)| self.now.min(*first))
+        self.waiting
+            .get(&class)
+            .and_then(BTreeSet::first)
+            .map_or(self.now, |(first, _)| self.now.min(*first))
     }
 
     /// The first turn after `number` that has not passed, or that a task of the class still waits with. A class gets no new
     /// turn in the past, where its later tasks would come before those of all other classes.
     fn after(&self, class: TaskClass, number: i64) -> i64 {
-        let waiting = self.waiting.get(&class).and_then(|tasks| tasks.range((number + 1, TaskId([0; 32]))..).next());
+        let waiting = self
+            .waiting
+            .get(&class)
+            .and_then(|tasks| tasks.range((number + 1, TaskId([0; 32]))..).next());
         let new = self.now.max(number) + 1;
         waiting.map_or(new, |(waiting, _)| new.min(*waiting))
     }
@@ -70,25 +79,43 @@ impl Turns {
         let (class, author) = (TaskClass::of(&task.spec), task.spec.author);
         let current = self.current(class);
         let number = match task.attempts {
-            0 => self.after(class, self.last.get(&(author, class.kind)).map_or(current, |last| current.max(*last))),
+            0 => self.after(
+                class,
+                self.last
+                    .get(&(author, class.kind))
+                    .map_or(current, |last| current.max(*last)),
+            ),
             _ => current,
         };
-        Turn { class, author, number, position: number - i64::from(task.spec.priority) * TURNS_PER_STEP }
+        Turn {
+            class,
+            author,
+            number,
+            position: number - i64::from(task.spec.priority) * TURNS_PER_STEP,
+        }
     }
 
     /// Gives a task the turn of [`Turns::next`]; it waits until [`Turns::end`].
     pub fn give(&mut self, task: &TaskRecord) -> Turn {
         let turn = self.next(task);
         if task.attempts == 0 {
-            self.last.insert((turn.author, turn.class.kind), turn.number);
+            self.last
+                .insert((turn.author, turn.class.kind), turn.number);
         }
-        self.waiting.entry(turn.class).or_default().insert((turn.number, task.id));
+        self.waiting
+            .entry(turn.class)
+            .or_default()
+            .insert((turn.number, task.id));
         turn
     }
 
     /// Returns a turn to its author, whose task was evicted from the full queue.
     pub fn give_back(&mut self, turn: Turn) {
-        if let Some(last) = self.last.get_mut(&(turn.author, turn.class.kind)).filter(|last| **last == turn.number) {
+        if let Some(last) = self
+            .last
+            .get_mut(&(turn.author, turn.class.kind))
+            .filter(|last| **last == turn.number)
+        {
             *last -= 1;
         }
     }
@@ -113,7 +140,11 @@ impl Turns {
     /// Forgets classes without tasks, and authors without turns to come.
     pub fn tidy(&mut self) {
         self.waiting.retain(|_, waiting| !waiting.is_empty());
-        let passed = self.waiting.keys().map(|class| self.current(*class)).fold(self.now, i64::min);
+        let passed = self
+            .waiting
+            .keys()
+            .map(|class| self.current(*class))
+            .fold(self.now, i64::min);
         self.last.retain(|_, last| *last > passed);
     }
 }

@@ -19,7 +19,10 @@ const MAX_EXTENSION_MS: u64 = 10_000;
 /// By how much leases are longer with this election timeout. Attempts have to outlast an election, which begins up to two
 /// timeouts after the leader has vanished, and may be repeated.
 pub(crate) fn extension_ms(election_max_ms: u64) -> u64 {
-    election_max_ms.saturating_sub(1_000).saturating_mul(4).min(MAX_EXTENSION_MS)
+    election_max_ms
+        .saturating_sub(1_000)
+        .saturating_mul(4)
+        .min(MAX_EXTENSION_MS)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,15 +55,28 @@ pub struct Reconciled {
 impl Leases {
     /// No leases yet; each will be longer by `extension_ms`.
     pub(crate) fn extended(extension_ms: u64) -> Self {
-        Leases { extension_ms, ..Leases::default() }
+        Leases {
+            extension_ms,
+            ..Leases::default()
+        }
     }
 
     /// Grants a lease for a new attempt, or for one that a new leader found in the log. A later fence replaces an
     /// earlier.
     pub fn grant(&mut self, task: TaskId, fence: Fence, node: NodeId, now_ms: u64) {
         let ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
-        let lease = Lease { fence, node, ends_ms, sent_ms: now_ms, started: false };
-        if self.leases.get(&task).is_some_and(|known| known.fence > fence) {
+        let lease = Lease {
+            fence,
+            node,
+            ends_ms,
+            sent_ms: now_ms,
+            started: false,
+        };
+        if self
+            .leases
+            .get(&task)
+            .is_some_and(|known| known.fence > fence)
+        {
             return;
         }
         self.end(&task);
@@ -92,7 +108,9 @@ impl Leases {
         }
         let running = BTreeSet::from_iter(running.iter().copied());
         for task in self.tasks.get(&node).into_iter().flatten() {
-            let Some(lease) = self.leases.get_mut(task) else { continue };
+            let Some(lease) = self.leases.get_mut(task) else {
+                continue;
+            };
             let runs = running.contains(&(*task, lease.fence));
             if !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
                 lease.sent_ms = now_ms;
@@ -107,7 +125,9 @@ impl Leases {
     pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
         let running = BTreeSet::from_iter(running.iter().copied());
         for task in self.tasks.get(&node).into_iter().flatten() {
-            let Some(lease) = self.leases.get_mut(task) else { continue };
+            let Some(lease) = self.leases.get_mut(task) else {
+                continue;
+            };
             if lease.started && !running.contains(&(*task, lease.fence)) {
                 lease.ends_ms = 0;
             }
@@ -116,21 +136,32 @@ impl Leases {
 
     /// The attempt ended.
     pub fn end(&mut self, task: &TaskId) {
-        let Some(lease) = self.leases.remove(task) else { return };
-        if self.tasks.get_mut(&lease.node).is_some_and(|tasks| tasks.remove(task) && tasks.is_empty()) {
+        let Some(lease) = self.leases.remove(task) else {
+            return;
+        };
+        if self
+            .tasks
+            .get_mut(&lease.node)
+            .is_some_and(|tasks| tasks.remove(task) && tasks.is_empty())
+        {
             self.tasks.remove(&lease.node);
         }
     }
 
     /// Attempts whose lease has expired. They stay until [`Leases::end`] or a new [`Leases::grant`].
     pub fn expired(&self, now_ms: u64) -> Vec<(TaskId, Fence)> {
-        self.leases.iter().filter(|(_, l)| l.ends_ms <= now_ms).map(|(t, l)| (*t, l.fence)).collect()
+        self.leases
+            .iter()
+            .filter(|(_, l)| l.ends_ms <= now_ms)
+            .map(|(t, l)| (*t, l.fence))
+            .collect()
     }
 
     /// The attempts of `node`.
     pub(crate) fn of(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
         let own = self.tasks.get(&node).into_iter().flatten();
-        own.filter_map(|task| Some((*task, self.leases.get(task)?.fence))).collect()
+        own.filter_map(|task| Some((*task, self.leases.get(task)?.fence)))
+            .collect()
     }
 
     /// How many attempts `node` has.
@@ -168,7 +199,11 @@ const MAX_SENT: usize = 32;
 impl LeaseGuard {
     /// A guard whose leases were renewed at `now_ms`.
     pub fn new(now_ms: u64) -> Self {
-        LeaseGuard { sent: VecDeque::new(), renewed_ms: now_ms, extension_ms: 0 }
+        LeaseGuard {
+            sent: VecDeque::new(),
+            renewed_ms: now_ms,
+            extension_ms: 0,
+        }
     }
 
     /// Sets by how much the leader's leases are longer.
@@ -226,7 +261,10 @@ mod tests {
         let mut leases = Leases::default();
         leases.grant(T, fence(5), A, 0);
         assert!(leases.expired(9_999).is_empty());
-        assert_eq!(leases.reconcile(A, &[(T, fence(5))], 3_000, true, 9_000), Reconciled::default());
+        assert_eq!(
+            leases.reconcile(A, &[(T, fence(5))], 3_000, true, 9_000),
+            Reconciled::default()
+        );
         assert!(leases.expired(18_999).is_empty());
         assert_eq!(leases.expired(19_000), vec![(T, fence(5))]);
         // A heartbeat renews nothing while no majority confirms the leader.
@@ -242,7 +280,11 @@ mod tests {
         leases.grant(T, fence(5), A, 0);
         leases.grant(T, fence(9), B, 11_000);
         leases.grant(T, fence(5), A, 11_500);
-        assert_eq!(leases.current(&T), Some((fence(9), B)), "a fence never goes back");
+        assert_eq!(
+            leases.current(&T),
+            Some((fence(9), B)),
+            "a fence never goes back"
+        );
         let late = leases.reconcile(A, &[(T, fence(5))], 3_000, true, 12_000);
         assert_eq!(late.cancel, vec![(T, fence(5))]);
         assert_eq!((leases.load(A), leases.load(B)), (0, 1));
@@ -262,10 +304,17 @@ mod tests {
         let mut leases = Leases::default();
         leases.grant(T, fence(5), A, 0);
         assert!(leases.reconcile(A, &[], 3_000, true, 2_000).tell.is_empty());
-        assert_eq!(leases.reconcile(A, &[], 3_000, true, 3_000).tell, vec![(T, fence(5))]);
+        assert_eq!(
+            leases.reconcile(A, &[], 3_000, true, 3_000).tell,
+            vec![(T, fence(5))]
+        );
         assert!(leases.reconcile(A, &[], 3_000, true, 4_000).tell.is_empty());
         assert!(leases.reconcile(B, &[], 0, true, 9_000).tell.is_empty());
-        assert_eq!(leases.expired(10_000), vec![(T, fence(5))], "sending it again does not renew the lease");
+        assert_eq!(
+            leases.expired(10_000),
+            vec![(T, fence(5))],
+            "sending it again does not renew the lease"
+        );
     }
 
     #[test]
@@ -280,7 +329,10 @@ mod tests {
         assert!(guard.must_stop(9_500));
         guard.acknowledged(1);
         guard.acknowledged(77);
-        assert!(guard.must_stop(9_500), "old and unknown acknowledgements renew nothing");
+        assert!(
+            guard.must_stop(9_500),
+            "old and unknown acknowledgements renew nothing"
+        );
         for seq in 3..100 {
             guard.sent(seq, 20_000);
         }

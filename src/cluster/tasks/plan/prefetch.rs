@@ -58,7 +58,12 @@ impl Prefetch {
     pub fn completed(&mut self, node: NodeId, kind: &str, prefetches: bool, now_ms: u64) {
         self.last_ms.insert(node, now_ms);
         if prefetches {
-            let times = self.recent.entry(node).or_default().entry(kind.into()).or_default();
+            let times = self
+                .recent
+                .entry(node)
+                .or_default()
+                .entry(kind.into())
+                .or_default();
             note(times, now_ms);
             self.widest = self.widest.max(times.len());
         }
@@ -66,16 +71,25 @@ impl Prefetch {
 
     /// Forgets completions that no longer count; `round_trip` is that to a member, if known.
     pub fn expire(&mut self, now_ms: u64, round_trip: impl Fn(NodeId) -> Option<Duration>) {
-        self.bulk.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
+        self.bulk
+            .retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
         self.recent.retain(|node, kinds| {
             let network = round_trip(*node).unwrap_or_default().min(MAX_ROUND_TRIP) * ROUND_TRIPS;
             kinds.retain(|_, times| {
-                times.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS + network.as_millis() as u64);
+                times.retain(|at| {
+                    now_ms.saturating_sub(*at) < RECENT_MS + network.as_millis() as u64
+                });
                 !times.is_empty()
             });
             !kinds.is_empty()
         });
-        self.widest = self.recent.values().flat_map(BTreeMap::values).map(VecDeque::len).max().unwrap_or(0);
+        self.widest = self
+            .recent
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(VecDeque::len)
+            .max()
+            .unwrap_or(0);
     }
 
     /// Forgets a member whose session has ended.
@@ -86,20 +100,30 @@ impl Prefetch {
 
     /// How many tasks a member may have when it gets one of this kind.
     pub fn window(&self, node: NodeId, kind: &str, capacity: u32) -> u32 {
-        let recent = self.recent.get(&node).and_then(|kinds| kinds.get(kind)).map_or(0, VecDeque::len);
+        let recent = self
+            .recent
+            .get(&node)
+            .and_then(|kinds| kinds.get(kind))
+            .map_or(0, VecDeque::len);
         (recent as u32).max(capacity)
     }
 
     /// Milliseconds since a member completed its last task.
     pub fn stalled_ms(&self, node: NodeId, now_ms: u64) -> u64 {
-        self.last_ms.get(&node).map_or(u64::MAX, |last| now_ms.saturating_sub(*last))
+        self.last_ms
+            .get(&node)
+            .map_or(u64::MAX, |last| now_ms.saturating_sub(*last))
     }
 
     /// The interval between log entries about tasks while `live` tasks have not ended: workers with prefetched tasks
     /// stay busy while commands are batched.
     pub fn linger(&self, live: usize) -> Duration {
         // The author of bulk tasks has more of them at hand.
-        let live = if live == 0 { 0 } else { live.max(self.bulk.len()) };
+        let live = if live == 0 {
+            0
+        } else {
+            live.max(self.bulk.len())
+        };
         if live <= UNDELAYED {
             return Duration::ZERO;
         }
@@ -120,13 +144,20 @@ mod tests {
             prefetch.completed(fast, "short", true, 100);
             prefetch.completed(old, "short", false, 100);
         }
-        let windows = [(fast, "short"), (fast, "long"), (old, "short")].map(|(n, kind)| prefetch.window(n, kind, 8));
+        let windows = [(fast, "short"), (fast, "long"), (old, "short")]
+            .map(|(n, kind)| prefetch.window(n, kind, 8));
         assert_eq!(windows, [512, 8, 8]);
-        assert_eq!([128, 10_000].map(|live| prefetch.linger(live).as_millis()), [0, 76]);
+        assert_eq!(
+            [128, 10_000].map(|live| prefetch.linger(live).as_millis()),
+            [0, 76]
+        );
         (0..1_000).for_each(|_| prefetch.bulk_submitted(100));
         assert_eq!(prefetch.linger(1).as_millis(), 76);
         prefetch.expire(100 + RECENT_MS, |_| None);
-        assert_eq!((prefetch.window(fast, "short", 8), prefetch.linger(10_000)), (8, Duration::ZERO));
+        assert_eq!(
+            (prefetch.window(fast, "short", 8), prefetch.linger(10_000)),
+            (8, Duration::ZERO)
+        );
         assert_eq!(prefetch.stalled_ms(old, 500), 400);
     }
 
@@ -138,9 +169,14 @@ mod tests {
             for now_ms in (0..10).map(|turn| turn * 5 * round_trip_ms) {
                 prefetch.expire(now_ms, |_| Some(Duration::from_millis(round_trip_ms)));
                 let assigned = prefetch.window(node, "short", 2);
-                (0..assigned).for_each(|_| prefetch.completed(node, "short", true, now_ms + 5 * round_trip_ms));
+                (0..assigned).for_each(|_| {
+                    prefetch.completed(node, "short", true, now_ms + 5 * round_trip_ms)
+                });
             }
-            assert!(prefetch.window(node, "short", 2) > 50, "at {round_trip_ms} ms");
+            assert!(
+                prefetch.window(node, "short", 2) > 50,
+                "at {round_trip_ms} ms"
+            );
         }
     }
 
@@ -148,7 +184,9 @@ mod tests {
     fn no_completion_counts_for_as_long_as_an_attempt_may_wait() {
         let mut prefetch = Prefetch::default();
         (0..100).for_each(|_| prefetch.completed(NodeId(1), "short", true, 0));
-        prefetch.expire(RETURN_AFTER.as_millis() as u64, |_| Some(Duration::from_secs(10)));
+        prefetch.expire(RETURN_AFTER.as_millis() as u64, |_| {
+            Some(Duration::from_secs(10))
+        });
         assert_eq!(prefetch.window(NodeId(1), "short", 2), 2);
     }
 }

@@ -21,7 +21,11 @@ impl Reliability {
     /// An attempt of the member failed, or was lost with it.
     pub fn failed(&mut self, node: NodeId, now_ms: u64) {
         let (count, at) = self.failed.entry(node).or_default();
-        *count = if now_ms.saturating_sub(*at) < MEMORY_MS { *count + 1 } else { 1 };
+        *count = if now_ms.saturating_sub(*at) < MEMORY_MS {
+            *count + 1
+        } else {
+            1
+        };
         *at = now_ms;
     }
 
@@ -31,11 +35,18 @@ impl Reliability {
     }
 
     /// As [`scheduler::choose`](choose), but an unreliable member is chosen only when no other can take the task.
-    pub fn choose(&self, task: &TaskRequirements<'_>, workers: &[WorkerView<'_>], now_ms: u64) -> Placement {
+    pub fn choose(
+        &self,
+        task: &TaskRequirements<'_>,
+        workers: &[WorkerView<'_>],
+        now_ms: u64,
+    ) -> Placement {
         let unreliable = |worker: &WorkerView<'_>| self.is_unreliable(worker.node, now_ms);
         if !self.failed.is_empty() && workers.iter().any(unreliable) {
             // Those that do not run the kind could only fail the task.
-            let able = |worker: &&WorkerView<'_>| !unreliable(worker) && worker.kinds.iter().any(|k| k == task.kind);
+            let able = |worker: &&WorkerView<'_>| {
+                !unreliable(worker) && worker.kinds.iter().any(|k| k == task.kind)
+            };
             let others: Vec<_> = workers.iter().filter(able).cloned().collect();
             if let chosen @ Placement::Assign(_) = choose(task, &others) {
                 return chosen;
@@ -46,7 +57,9 @@ impl Reliability {
 
     /// Whether the member should not get tasks that others can take.
     pub fn is_unreliable(&self, node: NodeId, now_ms: u64) -> bool {
-        self.failed.get(&node).is_some_and(|(count, at)| *count >= FAILURES && now_ms.saturating_sub(*at) < MEMORY_MS)
+        self.failed
+            .get(&node)
+            .is_some_and(|(count, at)| *count >= FAILURES && now_ms.saturating_sub(*at) < MEMORY_MS)
     }
 }
 
@@ -63,14 +76,38 @@ mod tests {
         }
         assert!(members.is_unreliable(node, 3) && !members.is_unreliable(NodeId(8), 3));
         let kinds = ["noop".to_owned()];
-        let view = |node, load| WorkerView { node, kinds: &kinds, capacity: 4, load, open: true };
+        let view = |node, load| WorkerView {
+            node,
+            kinds: &kinds,
+            capacity: 4,
+            load,
+            open: true,
+        };
         let none = std::collections::BTreeSet::new();
-        let task = TaskRequirements { kind: "noop", holders: &none, avoid: None, waited_ms: 0, all_here: true };
+        let task = TaskRequirements {
+            kind: "noop",
+            holders: &none,
+            avoid: None,
+            waited_ms: 0,
+            all_here: true,
+        };
         let choice = |load| members.choose(&task, &[view(node, 0), view(NodeId(8), load)], 3);
-        assert_eq!((choice(3), choice(4)), (Placement::Assign(NodeId(8)), Placement::Assign(node)));
-        let unable = WorkerView { kinds: &[], ..view(NodeId(8), 0) };
-        let late = TaskRequirements { waited_ms: u64::MAX, ..task };
-        assert_eq!(members.choose(&late, &[view(node, 0), unable], 3), Placement::Assign(node));
+        assert_eq!(
+            (choice(3), choice(4)),
+            (Placement::Assign(NodeId(8)), Placement::Assign(node))
+        );
+        let unable = WorkerView {
+            kinds: &[],
+            ..view(NodeId(8), 0)
+        };
+        let late = TaskRequirements {
+            waited_ms: u64::MAX,
+            ..task
+        };
+        assert_eq!(
+            members.choose(&late, &[view(node, 0), unable], 3),
+            Placement::Assign(node)
+        );
         assert!(!members.is_unreliable(node, 2 + MEMORY_MS));
         members.succeeded(node);
         members.failed(node, 4);

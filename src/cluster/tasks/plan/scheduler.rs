@@ -58,7 +58,9 @@ pub fn choose(want: &TaskRequirements<'_>, workers: &[WorkerView<'_>]) -> Placem
     }
     let able: Vec<&WorkerView<'_>> = workers.iter().filter(|w| w.open).filter(runs).collect();
     let others = able.iter().any(|w| Some(w.node) != want.avoid);
-    let able = able.into_iter().filter(|w| !others || Some(w.node) != want.avoid);
+    let able = able
+        .into_iter()
+        .filter(|w| !others || Some(w.node) != want.avoid);
     let (holding, rest): (Vec<_>, Vec<_>) = able.partition(|w| want.holders.contains(&w.node));
     if let Some(node) = least_loaded(&holding) {
         return Placement::Assign(node);
@@ -73,8 +75,13 @@ fn least_loaded(workers: &[&WorkerView<'_>]) -> Option<NodeId> {
     let free = workers.iter().filter(|w| w.load < w.capacity);
     // Loads are compared as shares of the capacity, without fractions.
     let best = free.min_by(|a, b| {
-        let (x, y) = (u64::from(a.load) * u64::from(b.capacity), u64::from(b.load) * u64::from(a.capacity));
-        x.cmp(&y).then(b.capacity.cmp(&a.capacity)).then(a.node.cmp(&b.node))
+        let (x, y) = (
+            u64::from(a.load) * u64::from(b.capacity),
+            u64::from(b.load) * u64::from(a.capacity),
+        );
+        x.cmp(&y)
+            .then(b.capacity.cmp(&a.capacity))
+            .then(a.node.cmp(&b.node))
     });
     best.map(|w| w.node)
 }
@@ -88,11 +95,23 @@ mod tests {
     }
 
     fn worker(n: u64, kinds: &[String], capacity: u32, load: u32) -> WorkerView<'_> {
-        WorkerView { node: NodeId(n), kinds, capacity, load, open: true }
+        WorkerView {
+            node: NodeId(n),
+            kinds,
+            capacity,
+            load,
+            open: true,
+        }
     }
 
     fn want<'a>(holders: &'a BTreeSet<NodeId>, waited_ms: u64) -> TaskRequirements<'a> {
-        TaskRequirements { kind: "noop", holders, avoid: None, waited_ms, all_here: true }
+        TaskRequirements {
+            kind: "noop",
+            holders,
+            avoid: None,
+            waited_ms,
+            all_here: true,
+        }
     }
 
     #[test]
@@ -100,8 +119,14 @@ mod tests {
         let k = kinds();
         let workers = [worker(1, &k, 4, 0), worker(2, &k, 4, 3)];
         let holders = BTreeSet::from([NodeId(2)]);
-        assert_eq!(choose(&want(&holders, 0), &workers), Placement::Assign(NodeId(2)));
-        assert_eq!(choose(&want(&BTreeSet::new(), 0), &workers), Placement::Assign(NodeId(1)));
+        assert_eq!(
+            choose(&want(&holders, 0), &workers),
+            Placement::Assign(NodeId(2))
+        );
+        assert_eq!(
+            choose(&want(&BTreeSet::new(), 0), &workers),
+            Placement::Assign(NodeId(1))
+        );
     }
 
     #[test]
@@ -109,18 +134,34 @@ mod tests {
         let k = kinds();
         let workers = [worker(1, &k, 4, 0), worker(2, &k, 4, 4)];
         let holders = BTreeSet::from([NodeId(2)]);
-        assert_eq!(choose(&want(&holders, PATIENCE_MS - 1), &workers), Placement::Wait);
-        assert_eq!(choose(&want(&holders, PATIENCE_MS), &workers), Placement::Assign(NodeId(1)));
+        assert_eq!(
+            choose(&want(&holders, PATIENCE_MS - 1), &workers),
+            Placement::Wait
+        );
+        assert_eq!(
+            choose(&want(&holders, PATIENCE_MS), &workers),
+            Placement::Assign(NodeId(1))
+        );
     }
 
     #[test]
     fn an_unknown_kind_goes_to_any_worker_once_all_are_connected() {
         let (k, other) = (kinds(), vec!["other".to_owned()]);
         let none = BTreeSet::new();
-        let unknown = |waited_ms, all_here| TaskRequirements { kind: "unknown", all_here, ..want(&none, waited_ms) };
+        let unknown = |waited_ms, all_here| TaskRequirements {
+            kind: "unknown",
+            all_here,
+            ..want(&none, waited_ms)
+        };
         let mut workers = [worker(1, &k, 4, 1), worker(2, &other, 4, 0)];
-        assert_eq!(choose(&unknown(KIND_PATIENCE_MS - 1, true), &workers), Placement::Wait);
-        assert_eq!(choose(&unknown(KIND_PATIENCE_MS, true), &workers), Placement::Assign(NodeId(2)));
+        assert_eq!(
+            choose(&unknown(KIND_PATIENCE_MS - 1, true), &workers),
+            Placement::Wait
+        );
+        assert_eq!(
+            choose(&unknown(KIND_PATIENCE_MS, true), &workers),
+            Placement::Assign(NodeId(2))
+        );
         assert_eq!(choose(&unknown(u64::MAX, false), &workers), Placement::Wait);
         // A worker that runs the kind is waited for, even if it is full or draining.
         (workers[0].open, workers[0].load) = (false, 4);
@@ -135,7 +176,10 @@ mod tests {
             let at = (i % 2) as usize;
             let holders = BTreeSet::from([NodeId(at as u64)]);
             let workers = [worker(0, &k, 32, load[0]), worker(1, &k, 32, load[1])];
-            assert_eq!(choose(&want(&holders, 0), &workers), Placement::Assign(NodeId(at as u64)));
+            assert_eq!(
+                choose(&want(&holders, 0), &workers),
+                Placement::Assign(NodeId(at as u64))
+            );
             load[at] += 1;
         }
     }
@@ -144,11 +188,23 @@ mod tests {
     fn closed_full_and_unable_workers_get_nothing() {
         let k = kinds();
         let none = BTreeSet::new();
-        let closed = WorkerView { open: false, ..worker(1, &k, 4, 0) };
+        let closed = WorkerView {
+            open: false,
+            ..worker(1, &k, 4, 0)
+        };
         assert_eq!(choose(&want(&none, 0), &[closed]), Placement::Wait);
-        assert_eq!(choose(&want(&none, 0), &[worker(1, &[], 4, 0)]), Placement::Wait);
-        assert_eq!(choose(&want(&none, 0), &[worker(1, &k, 0, 0)]), Placement::Wait);
-        assert_eq!(choose(&want(&none, 0), &[worker(1, &k, 2, 2)]), Placement::Wait);
+        assert_eq!(
+            choose(&want(&none, 0), &[worker(1, &[], 4, 0)]),
+            Placement::Wait
+        );
+        assert_eq!(
+            choose(&want(&none, 0), &[worker(1, &k, 0, 0)]),
+            Placement::Wait
+        );
+        assert_eq!(
+            choose(&want(&none, 0), &[worker(1, &k, 2, 2)]),
+            Placement::Wait
+        );
         assert_eq!(choose(&want(&none, 0), &[]), Placement::Wait);
     }
 
@@ -156,9 +212,18 @@ mod tests {
     fn a_retry_goes_to_another_worker_if_there_is_one() {
         let k = kinds();
         let none = BTreeSet::new();
-        let retry = TaskRequirements { avoid: Some(NodeId(1)), ..want(&none, 0) };
-        assert_eq!(choose(&retry, &[worker(1, &k, 4, 0), worker(2, &k, 4, 3)]), Placement::Assign(NodeId(2)));
-        assert_eq!(choose(&retry, &[worker(1, &k, 4, 0)]), Placement::Assign(NodeId(1)));
+        let retry = TaskRequirements {
+            avoid: Some(NodeId(1)),
+            ..want(&none, 0)
+        };
+        assert_eq!(
+            choose(&retry, &[worker(1, &k, 4, 0), worker(2, &k, 4, 3)]),
+            Placement::Assign(NodeId(2))
+        );
+        assert_eq!(
+            choose(&retry, &[worker(1, &k, 4, 0)]),
+            Placement::Assign(NodeId(1))
+        );
     }
 
     #[test]
@@ -168,7 +233,9 @@ mod tests {
         let mut load = [0u32, 0];
         for _ in 0..30 {
             let workers = [worker(0, &k, 10, load[0]), worker(1, &k, 20, load[1])];
-            let Placement::Assign(node) = choose(&want(&none, 0), &workers) else { panic!("a slot is free") };
+            let Placement::Assign(node) = choose(&want(&none, 0), &workers) else {
+                panic!("a slot is free")
+            };
             load[node.0 as usize] += 1;
         }
         assert_eq!(load, [10, 20]);

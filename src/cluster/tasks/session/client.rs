@@ -41,15 +41,24 @@ const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
 /// thousands of new sessions would delay them more. A new leader ends the session at once all the same.
 const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
 /// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
-const RETRY: Backoff = Backoff { base: Duration::from_millis(40), max: Duration::from_millis(500) };
+const RETRY: Backoff = Backoff {
+    base: Duration::from_millis(40),
+    max: Duration::from_millis(500),
+};
 /// The same while a connected master keeps failing to answer: it may be overloaded, and new sessions add to that.
-const OVERLOAD_RETRY: Backoff = Backoff { base: Duration::from_millis(250), max: Duration::from_secs(4) };
+const OVERLOAD_RETRY: Backoff = Backoff {
+    base: Duration::from_millis(250),
+    max: Duration::from_secs(4),
+};
 /// Such failures count as repeated when they are less than this apart, in milliseconds.
 const OVERLOAD_MEMORY_MS: u64 = 15_000;
 const CHECK: Duration = Duration::from_millis(250);
 const QUEUE: usize = 64;
 /// Between attempts to read the outbox of an earlier run.
-const STORAGE_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+const STORAGE_RETRY: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: Duration::from_secs(60),
+};
 /// After a refusal: leaders of older versions accept no sessions of masters, but the next leader may.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
@@ -80,7 +89,11 @@ impl Churn {
     }
 
     fn recent(&self) -> u32 {
-        if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS { self.sessions } else { 0 }
+        if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS {
+            self.sessions
+        } else {
+            0
+        }
     }
 }
 
@@ -94,8 +107,15 @@ struct Overload {
 impl Overload {
     /// The pause after another one. The first has none, since the master may have vanished.
     fn next_pause(&mut self, now_ms: u64, jitter: f64) -> Duration {
-        let is_repeated = self.last_ms.replace(now_ms).is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_MEMORY_MS);
-        self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
+        let is_repeated = self
+            .last_ms
+            .replace(now_ms)
+            .is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_MEMORY_MS);
+        self.repeats = if is_repeated {
+            self.repeats.saturating_add(1)
+        } else {
+            0
+        };
         OVERLOAD_RETRY.wait(self.repeats, jitter)
     }
 }
@@ -107,18 +127,29 @@ pub async fn run(worker: Arc<Worker>) {
 }
 
 /// As [`run`], with the outbox in `kv`, and another limit for its writes.
-pub(in crate::cluster) async fn run_on(worker: Arc<Worker>, kv: Arc<dyn Kv>, stall_limit: Duration) {
+pub(in crate::cluster) async fn run_on(
+    worker: Arc<Worker>,
+    kv: Arc<dyn Kv>,
+    stall_limit: Duration,
+) {
     let _returned = worker.tasks_returned.drop_guard_ref();
     if worker.link.master.is_some() && worker.data.capacity() == 0 {
         return;
     }
     let outbox = open_outbox(&worker, kv).await;
-    let (mut runner, mut ends) =
-        Runner::new(worker.data.clone(), outbox, worker.link.tasks.clone(), worker.link.metrics.clone());
+    let (mut runner, mut ends) = Runner::new(
+        worker.data.clone(),
+        outbox,
+        worker.link.tasks.clone(),
+        worker.link.metrics.clone(),
+    );
     runner.set_limits(capacity(&worker), stall_limit);
     let clock = worker.link.clone();
     runner.set_clock(move || clock.log_ms());
-    let overdue = worker.stopping.cancelled().then(|()| tokio::time::sleep(STOP_GRACE));
+    let overdue = worker
+        .stopping
+        .cancelled()
+        .then(|()| tokio::time::sleep(STOP_GRACE));
     tokio::select! {
         () = keep_session(&worker, &mut runner, &mut ends) => {}
         () = overdue => {}
@@ -132,17 +163,25 @@ pub(in crate::cluster) async fn run_on(worker: Arc<Worker>, kv: Arc<dyn Kv>, sta
 /// Lets the leader assign this node's tasks again at once.
 async fn report_stopping(link: &Arc<Link>) {
     let reported = match link.leader() {
-        Some(leader) if leader == link.peer => link.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await,
+        Some(leader) if leader == link.peer => {
+            link.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await
+        }
         Some(leader) => link.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
         None => return,
     };
     if let Err(e) = reported {
-        tracing::debug!("the leader was not notified that this node stops; its tasks wait for their leases: {e}");
+        tracing::debug!(
+            "the leader was not notified that this node stops; its tasks wait for their leases: {e}"
+        );
     }
 }
 
 /// Opens one session after another. Returns when the node is about to stop.
-async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
+async fn keep_session(
+    worker: &Arc<Worker>,
+    runner: &mut Runner,
+    ends: &mut mpsc::Receiver<PendingOutcome>,
+) {
     let (mut failures, mut hint, mut elections) = (0u32, None, worker.link.elections());
     // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
     // majority still opens sessions, and followers on its side still name it.
@@ -151,7 +190,10 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
     let mut overload = Overload::default();
     while !worker.stopping.is_cancelled() {
         if runner.disk_hangs() {
-            worker.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
+            worker
+                .stopping
+                .run_until_cancelled(pause(runner, ends, CHECK))
+                .await;
             continue;
         }
         let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
@@ -160,7 +202,9 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
         for peer in leaders(&worker.link, hint.take(), &silent) {
             tried.push(peer);
             match attempt(worker, peer, &mut elections, &mut churn, runner, ends).await {
-                Ok(SessionEnd::Lost | SessionEnd::Stalled | SessionEnd::Silent) if worker.stopping.is_cancelled() => {
+                Ok(SessionEnd::Lost | SessionEnd::Stalled | SessionEnd::Silent)
+                    if worker.stopping.is_cancelled() =>
+                {
                     return;
                 }
                 Ok(SessionEnd::Redirect(leader)) => {
@@ -185,13 +229,25 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
                 Err(e) => {
                     tracing::debug!(%peer, "no session: {e}");
                     refused = worker.link.master.is_some() && e.kind() == Kind::Denied;
-                    is_unanswered |= e.kind() != Kind::Denied && worker.link.net.peers().is_connected(&peer);
+                    is_unanswered |=
+                        e.kind() != Kind::Denied && worker.link.net.peers().is_connected(&peer);
                 }
             }
         }
-        failures = if progress { churn.recent().saturating_sub(MAX_SHORT_SESSIONS) } else { failures + 1 };
-        let wait = if refused { REFUSED_PAUSE } else { RETRY.wait(failures.max(1), random::fraction()) };
-        worker.stopping.run_until_cancelled(pause(runner, ends, wait)).await;
+        failures = if progress {
+            churn.recent().saturating_sub(MAX_SHORT_SESSIONS)
+        } else {
+            failures + 1
+        };
+        let wait = if refused {
+            REFUSED_PAUSE
+        } else {
+            RETRY.wait(failures.max(1), random::fraction())
+        };
+        worker
+            .stopping
+            .run_until_cancelled(pause(runner, ends, wait))
+            .await;
 
         if is_unanswered && hint.is_none() {
             let wait = overload.next_pause(boot_ms(), random::fraction());
@@ -213,7 +269,9 @@ async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
                 worker.data.resume(held).await;
                 return outbox;
             }
-            Err(e) => tracing::error!("the outbox cannot be read, so this node takes no tasks yet; it retries: {e}"),
+            Err(e) => tracing::error!(
+                "the outbox cannot be read, so this node takes no tasks yet; it retries: {e}"
+            ),
         }
         failures += 1;
         tokio::time::sleep(STORAGE_RETRY.wait(failures, random::fraction())).await;
@@ -225,14 +283,21 @@ fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> 
     let Some(side) = &link.master else {
         let mut masters = link.candidates(hint);
         masters.sort_by_key(|peer| {
-            (hint != Some(*peer), !link.net.peers().is_connected(peer), silent.iter().position(|other| other == peer))
+            (
+                hint != Some(*peer),
+                !link.net.peers().is_connected(peer),
+                silent.iter().position(|other| other == peer),
+            )
         });
         return masters;
     };
     let status = side.raft.watch();
     let status = status.borrow();
     // A master whose Raft has stopped runs no tasks.
-    let leader = status.leader_info.as_ref().filter(|_| status.stopped.is_none());
+    let leader = status
+        .leader_info
+        .as_ref()
+        .filter(|_| status.stopped.is_none());
     leader.map(|info| info.peer).into_iter().collect()
 }
 
@@ -262,16 +327,31 @@ async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, w
 
 /// How many tasks this member runs at once. One of several masters leaves half of its capacity to the cluster's log.
 fn capacity(worker: &Worker) -> u32 {
-    let has_other_masters =
-        worker.link.master.as_ref().is_some_and(|side| {
-            side.raft.watch().borrow().voters.iter().any(|(_, voter)| voter.peer != worker.link.peer)
-        });
-    if has_other_masters { worker.data.capacity().div_ceil(2) } else { worker.data.capacity() }
+    let has_other_masters = worker.link.master.as_ref().is_some_and(|side| {
+        side.raft
+            .watch()
+            .borrow()
+            .voters
+            .iter()
+            .any(|(_, voter)| voter.peer != worker.link.peer)
+    });
+    if has_other_masters {
+        worker.data.capacity().div_ceil(2)
+    } else {
+        worker.data.capacity()
+    }
 }
 
 fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
-    let Resources { cores, memory_total, .. } = resources::measure(worker.link.repo.dir(), 0);
-    let machine = [Feature::counted("cores", cores.into()), Feature::counted("memory", memory_total)];
+    let Resources {
+        cores,
+        memory_total,
+        ..
+    } = resources::measure(worker.link.repo.dir(), 0);
+    let machine = [
+        Feature::counted("cores", cores.into()),
+        Feature::counted("memory", memory_total),
+    ];
     kinds.extend(machine.iter().map(|feature| format!("{FEATURE}{feature}")));
     kinds.push(PREFETCHES.into());
     ToLeader::Hello {
@@ -295,7 +375,12 @@ async fn open(
 ) -> Result<Option<(crate::net::Stream, HelloResponse)>, ClusterError> {
     let hello = hello(worker, kinds, runner);
     let opening = async {
-        let (_, mut stream) = worker.link.net.streams().open(peer, &[PROTOCOL], Class::Control).await?;
+        let (_, mut stream) = worker
+            .link
+            .net
+            .streams()
+            .open(peer, &[PROTOCOL], Class::Control)
+            .await?;
         frame::write(&mut stream, &hello).await?;
         let first: Option<HelloResponse> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
         let first = first.ok_or(NetError::Closed { peer })?;
@@ -321,8 +406,14 @@ fn hint_leader(worker: &Worker, spec: &TaskSpec) {
     if spec.params.get(IN_JOB).is_some_and(|job| !job.is_empty())
         && let Some(leader) = worker.link.leader()
     {
-        let program = spec.params.get(PROGRAM).and_then(|cid| id_text::decode(cid).ok());
-        spec.input.into_iter().chain(program).for_each(|cid| worker.data.hint(cid, leader));
+        let program = spec
+            .params
+            .get(PROGRAM)
+            .and_then(|cid| id_text::decode(cid).ok());
+        spec.input
+            .into_iter()
+            .chain(program)
+            .for_each(|cid| worker.data.hint(cid, leader));
     }
 }
 
@@ -346,18 +437,30 @@ async fn attempt(
     let (downs_in, downs) = mpsc::channel(QUEUE);
     let (group, kinds) = (worker.link.tasks.child(), worker.data.offers());
     if let Some(side) = worker.server.as_ref().filter(|_| peer == worker.link.peer) {
-        runner.guard().extend(lease::extension_ms(side.raft.timing().election_max_ms));
+        runner
+            .guard()
+            .extend(lease::extension_ms(side.raft.timing().election_max_ms));
         // It ends when `up` is dropped.
         worker.link.tasks.spawn(
             "own session",
-            server::serve_self(side.clone(), hello(worker, kinds.clone(), runner), ups, downs_in),
+            server::serve_self(
+                side.clone(),
+                hello(worker, kinds.clone(), runner),
+                ups,
+                downs_in,
+            ),
         );
     } else {
-        let Some((stream, first)) = open(worker, peer, kinds.clone(), elections, runner, ends).await? else {
+        let Some((stream, first)) =
+            open(worker, peer, kinds.clone(), elections, runner, ends).await?
+        else {
             return Ok(SessionEnd::Lost);
         };
         match first {
-            HelloResponse::Welcome { masters, lease_extension_ms } => {
+            HelloResponse::Welcome {
+                masters,
+                lease_extension_ms,
+            } => {
                 update_masters(&worker.link, masters);
                 runner.guard().extend(lease_extension_ms);
             }
@@ -379,7 +482,16 @@ async fn attempt(
     }
     churn.opened(peer);
     worker.link.set_leader(Some(peer));
-    let end = serve(worker, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
+    let end = serve(
+        worker,
+        &kinds,
+        elections.successor(peer),
+        runner,
+        ends,
+        (up, downs),
+        &group,
+    )
+    .await;
     group.stop();
     if !worker.stopping.is_cancelled() {
         worker.link.forget_leader(peer);
@@ -395,8 +507,14 @@ async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::
     }
 }
 
-async fn write(mut writer: futures::io::WriteHalf<crate::net::Stream>, ups: mpsc::Receiver<ToLeader>) {
-    if frame::write_all(&mut writer, ReceiverStream::new(ups)).await.is_ok() {
+async fn write(
+    mut writer: futures::io::WriteHalf<crate::net::Stream>,
+    ups: mpsc::Receiver<ToLeader>,
+) {
+    if frame::write_all(&mut writer, ReceiverStream::new(ups))
+        .await
+        .is_ok()
+    {
         let _ = writer.close().await;
     }
 }
@@ -500,7 +618,8 @@ mod tests {
     #[test]
     fn reconnects_back_off_while_a_master_keeps_failing_to_answer() {
         let mut overload = Overload::default();
-        let pauses = [0, 3, 6, 10, 14, 19, 26, 60].map(|second| overload.next_pause(second * 1_000, 0.0).as_millis());
+        let pauses = [0, 3, 6, 10, 14, 19, 26, 60]
+            .map(|second| overload.next_pause(second * 1_000, 0.0).as_millis());
         assert_eq!(pauses, [0, 250, 500, 1_000, 2_000, 4_000, 4_000, 0]);
     }
 
@@ -508,22 +627,41 @@ mod tests {
     async fn an_election_ends_the_wait_for_a_welcome() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (leecher, silent) =
-            (Node::joined(&master, Role::Leecher).await, Node::joined(&master, Role::Leecher).await);
-        let [leader, link, former] = [&master, &leecher, &silent].map(|node| node.cluster.link().unwrap());
+        let (leecher, silent) = (
+            Node::joined(&master, Role::Leecher).await,
+            Node::joined(&master, Role::Leecher).await,
+        );
+        let [leader, link, former] =
+            [&master, &leecher, &silent].map(|node| node.cluster.link().unwrap());
         let mut sessions = former.net.streams().accept(&[PROTOCOL], Class::Control, 1);
-        link.net.peers().add_address(former.peer, former.net.peers().listen_addrs());
+        link.net
+            .peers()
+            .add_address(former.peer, former.net.peers().listen_addrs());
         let worker = leecher.cluster.services().unwrap().worker.clone();
         let outbox = Outbox::open(link.repo.state().clone()).unwrap();
-        let (mut runner, mut ends) = Runner::new(worker.data.clone(), outbox, link.tasks.clone(), link.metrics.clone());
+        let (mut runner, mut ends) = Runner::new(
+            worker.data.clone(),
+            outbox,
+            link.tasks.clone(),
+            link.metrics.clone(),
+        );
         let (mut elections, mut churn) = (link.elections(), Churn::default());
         let electing = async {
             let unanswered = sessions.recv().await;
             link.note_election(leader.peer, leader.peer);
             unanswered
         };
-        let (end, _unanswered) =
-            tokio::join!(attempt(&worker, former.peer, &mut elections, &mut churn, &mut runner, &mut ends), electing);
+        let (end, _unanswered) = tokio::join!(
+            attempt(
+                &worker,
+                former.peer,
+                &mut elections,
+                &mut churn,
+                &mut runner,
+                &mut ends
+            ),
+            electing
+        );
         assert!(matches!(end, Ok(SessionEnd::Lost)), "{:?}", end.err());
         drop((worker, runner, leader, link, former));
         for node in [silent, leecher, master] {

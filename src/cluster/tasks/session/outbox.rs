@@ -53,11 +53,22 @@ pub struct PendingOutcome {
 impl PendingOutcome {
     /// The outcome of an attempt at a task whose spec is valid until `not_after_ms`.
     pub fn new(task: TaskId, fence: Fence, outcome: Outcome, not_after_ms: u64) -> Self {
-        PendingOutcome { task, fence, outcome, known_ms: not_after_ms.saturating_add(TASK_KEPT_MS + LATE_MS) }
+        PendingOutcome {
+            task,
+            fence,
+            outcome,
+            known_ms: not_after_ms.saturating_add(TASK_KEPT_MS + LATE_MS),
+        }
     }
 
     pub(super) fn has_output(&self) -> bool {
-        matches!(self.outcome, Outcome::Success { result: Some(_), .. })
+        matches!(
+            self.outcome,
+            Outcome::Success {
+                result: Some(_),
+                ..
+            }
+        )
     }
 
     /// The key in the table of accepted outcomes.
@@ -107,22 +118,33 @@ impl OutboxWrite {
                 None => batch.delete(table, key.clone()),
             }
         }
-        self.error = self.kv.commit(batch, Durability::Immediate).err().map(storage);
+        self.error = self
+            .kv
+            .commit(batch, Durability::Immediate)
+            .err()
+            .map(storage);
         self
     }
 }
 
 fn storage(e: StoreError) -> ClusterError {
-    ClusterError::Storage { kind: e.kind(), message: format!("the outbox of outcomes: {e}") }
+    ClusterError::Storage {
+        kind: e.kind(),
+        message: format!("the outbox of outcomes: {e}"),
+    }
 }
 
 impl Outbox {
     /// Opens the outbox and reads the pending outcomes.
     pub fn open(kv: Arc<dyn Kv>) -> Result<Self, ClusterError> {
-        let rows = kv.scan(TABLE, Bound::Unbounded, Bound::Unbounded, MAX_WAITING * 2).map_err(storage)?;
+        let rows = kv
+            .scan(TABLE, Bound::Unbounded, Bound::Unbounded, MAX_WAITING * 2)
+            .map_err(storage)?;
         let mut waiting = BTreeMap::new();
         for (key, value) in rows {
-            let Ok(seq) = <[u8; 8]>::try_from(&key[..]).map(u64::from_be_bytes) else { continue };
+            let Ok(seq) = <[u8; 8]>::try_from(&key[..]).map(u64::from_be_bytes) else {
+                continue;
+            };
             // An unreadable outcome is dropped: its lease expires and the task runs again.
             if let Ok(entry) = cbor::from_slice(&value, MAX_BYTES) {
                 waiting.insert(seq, entry);
@@ -130,7 +152,17 @@ impl Outbox {
         }
         let next = waiting.keys().next_back().map_or(0, |last| last + 1);
         let (again, unsaved, withheld, changes, removed) = Default::default();
-        Ok(Outbox { kv, waiting, again, next, unsaved, withheld, changes, removed, last_next: next })
+        Ok(Outbox {
+            kv,
+            waiting,
+            again,
+            next,
+            unsaved,
+            withheld,
+            changes,
+            removed,
+            last_next: next,
+        })
     }
 
     /// Adds an outcome and returns its sequence number. One with an output is withheld until the next write ends.
@@ -148,13 +180,18 @@ impl Outbox {
     }
 
     fn stage_row(&mut self, seq: u64) {
-        self.changes.insert((TABLE, seq.to_be_bytes().into()), self.waiting.get(&seq).map(cbor::to_vec));
+        self.changes.insert(
+            (TABLE, seq.to_be_bytes().into()),
+            self.waiting.get(&seq).map(cbor::to_vec),
+        );
     }
 
     /// Adds the outcomes that were already pending at the last call to the next write.
     pub(super) fn stage_overdue(&mut self) {
         let recent = self.unsaved.split_off(&self.last_next);
-        std::mem::replace(&mut self.unsaved, recent).into_iter().for_each(|seq| self.stage_row(seq));
+        std::mem::replace(&mut self.unsaved, recent)
+            .into_iter()
+            .for_each(|seq| self.stage_row(seq));
         self.last_next = self.next;
     }
 
@@ -176,7 +213,8 @@ impl Outbox {
         if accepted && entry.has_output() {
             let known_ms = entry.known_ms.max(now_ms.saturating_add(RESEND_MS));
             let entry = PendingOutcome { known_ms, ..entry };
-            self.changes.insert((ACCEPTED, entry.accepted_key()), Some(cbor::to_vec(&entry)));
+            self.changes
+                .insert((ACCEPTED, entry.accepted_key()), Some(cbor::to_vec(&entry)));
         }
     }
 
@@ -197,27 +235,53 @@ impl Outbox {
 
     /// Takes the staged changes, if any. Pass them to [`Outbox::end_write`] before taking the next.
     pub(super) fn begin_write(&mut self) -> Option<OutboxWrite> {
-        let changes = Some(std::mem::take(&mut self.changes)).filter(|changes| !changes.is_empty())?;
-        Some(OutboxWrite { kv: self.kv.clone(), changes, outputs: self.withheld.clone(), error: None })
+        let changes =
+            Some(std::mem::take(&mut self.changes)).filter(|changes| !changes.is_empty())?;
+        Some(OutboxWrite {
+            kv: self.kv.clone(),
+            changes,
+            outputs: self.withheld.clone(),
+            error: None,
+        })
     }
 
     /// Returns the outcomes that are no longer withheld, and the write's error. After an error they have become
     /// failures that another worker may retry, and the next write repeats the changes.
-    pub(super) fn end_write(&mut self, write: OutboxWrite) -> (BTreeSet<u64>, Result<(), ClusterError>) {
-        let OutboxWrite { changes, outputs, error, .. } = write;
+    pub(super) fn end_write(
+        &mut self,
+        write: OutboxWrite,
+    ) -> (BTreeSet<u64>, Result<(), ClusterError>) {
+        let OutboxWrite {
+            changes,
+            outputs,
+            error,
+            ..
+        } = write;
         self.withheld.retain(|seq| !outputs.contains(seq));
         let Some(error) = error else {
-            self.removed.retain(|key| !changes.contains_key(&(ACCEPTED, key.clone())));
+            self.removed
+                .retain(|key| !changes.contains_key(&(ACCEPTED, key.clone())));
             return (outputs, Ok(()));
         };
         for (row, value) in changes {
             self.changes.entry(row).or_insert(value);
         }
         for seq in &outputs {
-            let Some(PendingOutcome { task, fence, outcome, .. }) = self.waiting.get_mut(seq) else { continue };
+            let Some(PendingOutcome {
+                task,
+                fence,
+                outcome,
+                ..
+            }) = self.waiting.get_mut(seq)
+            else {
+                continue;
+            };
             tracing::error!(%task, %fence, "the output of an attempt cannot be saved and is dropped: {error}");
             let message = format!("the result could not be saved: {error}");
-            *outcome = shorten(Outcome::Failure { message, retryable: true });
+            *outcome = shorten(Outcome::Failure {
+                message,
+                retryable: true,
+            });
             self.stage_row(*seq);
         }
         (outputs, Err(error))
@@ -225,14 +289,16 @@ impl Outbox {
 
     /// Writes the staged changes on this thread.
     pub(super) fn write_now(&mut self) -> Result<(), ClusterError> {
-        self.begin_write().map_or(Ok(()), |write| self.end_write(write.commit()).1)
+        self.begin_write()
+            .map_or(Ok(()), |write| self.end_write(write.commit()).1)
     }
 
     /// Adds an outcome and returns its sequence number. One with an output is saved first, and not added if that fails.
     pub fn put(&mut self, entry: PendingOutcome) -> Result<u64, ClusterError> {
         let seq = self.stage(entry);
         if self.withholds() {
-            self.write_now().inspect_err(|_| self.stage_decision(seq, false, 0))?;
+            self.write_now()
+                .inspect_err(|_| self.stage_decision(seq, false, 0))?;
         }
         Ok(seq)
     }
@@ -251,19 +317,34 @@ impl Outbox {
 
     /// Returns accepted outcomes to send again, whose tasks should have been deleted by `now_ms`. The next ones follow
     /// when these are decided, and that is saved.
-    pub fn due_for_resend(&mut self, now_ms: u64) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
+    pub fn due_for_resend(
+        &mut self,
+        now_ms: u64,
+    ) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
         if !self.again.is_empty() || !self.removed.is_empty() {
             return Ok(Vec::new());
         }
         let until = now_ms.to_be_bytes();
-        let rows = self.kv.scan(ACCEPTED, Bound::Unbounded, Bound::Excluded(&until), MAX_RESENT).map_err(storage)?;
+        let rows = self
+            .kv
+            .scan(
+                ACCEPTED,
+                Bound::Unbounded,
+                Bound::Excluded(&until),
+                MAX_RESENT,
+            )
+            .map_err(storage)?;
         for (_, value) in rows {
             if let Ok(entry) = cbor::from_slice(&value, MAX_BYTES) {
                 self.again.insert(self.next, entry);
                 self.next += 1;
             }
         }
-        Ok(self.again.iter().map(|(seq, entry)| (*seq, entry.clone())).collect())
+        Ok(self
+            .again
+            .iter()
+            .map(|(seq, entry)| (*seq, entry.clone()))
+            .collect())
     }
 
     /// Whether too many outcomes wait for a leader or for the disk to take new tasks.
@@ -279,7 +360,11 @@ impl Outbox {
 
     /// All outcomes that a new session has to send.
     pub fn undelivered(&self) -> impl Iterator<Item = (u64, &PendingOutcome)> {
-        let all = self.waiting.iter().chain(&self.again).map(|(seq, entry)| (*seq, entry));
+        let all = self
+            .waiting
+            .iter()
+            .chain(&self.again)
+            .map(|(seq, entry)| (*seq, entry));
         all.filter(|(seq, _)| !self.withheld.contains(seq))
     }
 
@@ -288,11 +373,17 @@ impl Outbox {
         let mut out: Vec<_> = self.iter().map(|w| (w.task, w.fence)).collect();
         let mut from = Vec::new();
         loop {
-            let rows = self.kv.scan(ACCEPTED, Bound::Excluded(&from), Bound::Unbounded, PAGE).map_err(storage)?;
-            let Some((last, _)) = rows.last() else { return Ok(out) };
+            let rows = self
+                .kv
+                .scan(ACCEPTED, Bound::Excluded(&from), Bound::Unbounded, PAGE)
+                .map_err(storage)?;
+            let Some((last, _)) = rows.last() else {
+                return Ok(out);
+            };
             from = last.to_vec();
-            let entries =
-                rows.iter().filter_map(|(_, value)| cbor::from_slice::<PendingOutcome>(value, MAX_BYTES).ok());
+            let entries = rows
+                .iter()
+                .filter_map(|(_, value)| cbor::from_slice::<PendingOutcome>(value, MAX_BYTES).ok());
             out.extend(entries.map(|w| (w.task, w.fence)));
         }
     }
@@ -327,19 +418,41 @@ mod tests {
     use crate::store::MemoryKv;
 
     fn waiting(n: u8, outcome: Outcome) -> PendingOutcome {
-        PendingOutcome::new(TaskId([n; 32]), Fence { epoch: 1, index: n.into() }, outcome, 1_000)
+        PendingOutcome::new(
+            TaskId([n; 32]),
+            Fence {
+                epoch: 1,
+                index: n.into(),
+            },
+            outcome,
+            1_000,
+        )
     }
 
     #[test]
     fn outcomes_with_an_output_are_saved_at_once_and_others_when_they_wait() {
         let kv: Arc<dyn Kv> = Arc::new(MemoryKv::default());
-        let kept =
-            || Outbox::open(kv.clone()).unwrap().undelivered().map(|(seq, w)| (seq, w.task.0[0])).collect::<Vec<_>>();
+        let kept = || {
+            Outbox::open(kv.clone())
+                .unwrap()
+                .undelivered()
+                .map(|(seq, w)| (seq, w.task.0[0]))
+                .collect::<Vec<_>>()
+        };
         let mut outbox = Outbox::open(kv.clone()).unwrap();
         let cid = crate::base::Cid::try_from("bafkqaaa").unwrap();
-        let output = Outcome::Success { result: Some(cid), bytes: 0 };
-        let bare = Outcome::Success { result: None, bytes: 0 };
-        let failure = Outcome::Failure { message: "no".into(), retryable: true };
+        let output = Outcome::Success {
+            result: Some(cid),
+            bytes: 0,
+        };
+        let bare = Outcome::Success {
+            result: None,
+            bytes: 0,
+        };
+        let failure = Outcome::Failure {
+            message: "no".into(),
+            retryable: true,
+        };
         outbox.put(waiting(1, output)).unwrap();
         assert_eq!(kept(), [(0, 1)]);
         outbox.keep_overdue().unwrap();
@@ -364,7 +477,13 @@ mod tests {
         let kv: Arc<dyn Kv> = Arc::new(MemoryKv::default());
         let cid = crate::base::Cid::try_from("bafkqaaa").unwrap();
         let mut outbox = Outbox::open(kv.clone()).unwrap();
-        let entry = waiting(1, Outcome::Success { result: Some(cid), bytes: 0 });
+        let entry = waiting(
+            1,
+            Outcome::Success {
+                result: Some(cid),
+                bytes: 0,
+            },
+        );
         let due = entry.known_ms + 1;
         let seq = outbox.put(entry.clone()).unwrap();
         outbox.decided(seq, true, 0).unwrap();
@@ -376,7 +495,9 @@ mod tests {
         let again = outbox.due_for_resend(due).unwrap();
         assert_eq!(again[0].1, entry);
         assert!(
-            outbox.is_empty() && outbox.undelivered().count() == 1 && outbox.due_for_resend(due).unwrap().is_empty()
+            outbox.is_empty()
+                && outbox.undelivered().count() == 1
+                && outbox.due_for_resend(due).unwrap().is_empty()
         );
         // The task still exists: sent again later. Deleted: never again.
         outbox.decided(again[0].0, true, due).unwrap();

@@ -79,7 +79,11 @@ impl Runner {
     ) -> (Self, mpsc::Receiver<PendingOutcome>) {
         let (ended, ends) = mpsc::channel(MAX_RUNNING);
         let guard = LeaseGuard::new(boot_ms());
-        let (slots, capacity, running) = (Arc::new(Semaphore::new(MAX_RUNNING)), MAX_RUNNING, HashMap::new());
+        let (slots, capacity, running) = (
+            Arc::new(Semaphore::new(MAX_RUNNING)),
+            MAX_RUNNING,
+            HashMap::new(),
+        );
         let (writing, settling, failing) = Default::default();
         let (applied, settled) = mpsc::channel(MAX_RUNNING);
         (
@@ -154,7 +158,11 @@ impl Runner {
     /// Starts an attempt, unless it is running or has ended. Cancels an older attempt at the same task.
     pub fn assign(&mut self, task: TaskId, fence: Fence, mut spec: TaskSpec) {
         let is_retry = spec.params.remove(RETRY).is_some();
-        if self.outbox.iter().any(|w| w.task == task && w.fence >= fence) {
+        if self
+            .outbox
+            .iter()
+            .any(|w| w.task == task && w.fence >= fence)
+        {
             return;
         }
         if let Some(old) = self.running.get(&task) {
@@ -171,25 +179,38 @@ impl Runner {
         }
         let (cancel, not_after_ms) = (CancellationToken::new(), spec.not_after_ms);
         let prefetch = (self.running.len() >= self.capacity).then(|| self.data.prefetch(&spec));
-        let assignment = Assignment { task, fence, spec, cancel: cancel.clone() };
+        let assignment = Assignment {
+            task,
+            fence,
+            spec,
+            cancel: cancel.clone(),
+        };
         self.running.insert(task, Running { fence, cancel });
         self.counts.running(self.running.len().min(self.capacity));
         let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
         let attempt = async move {
-            let slot =
-                tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire_owned())).await;
+            let slot = tokio::time::timeout(
+                RETURN_AFTER,
+                assignment.cancel.run_until_cancelled(slots.acquire_owned()),
+            )
+            .await;
             match slot {
                 Ok(Some(Ok(slot))) => {
                     tracing::debug!(%task, %fence, "attempt starts");
                     data.start_in(assignment, slot, is_retry).await
                 }
-                _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
+                _ => Outcome::Failure {
+                    message: RETURNED.into(),
+                    retryable: true,
+                },
             }
         };
         self.tasks.spawn("attempt", async move {
             let outcome = alongside(attempt, prefetch).await;
             // The receiver is gone only when the node stops.
-            let _ = ended.send(PendingOutcome::new(task, fence, outcome, not_after_ms)).await;
+            let _ = ended
+                .send(PendingOutcome::new(task, fence, outcome, not_after_ms))
+                .await;
         });
     }
 
@@ -226,7 +247,10 @@ impl Runner {
 
     /// Whether a write has exceeded the limit, and is still in progress.
     pub(super) fn disk_hangs(&self) -> bool {
-        self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) && self.since_write() > self.stall_limit
+        self.writing
+            .as_ref()
+            .is_some_and(|writing| !writing.is_finished())
+            && self.since_write() > self.stall_limit
     }
 
     fn since_write(&self) -> Duration {
@@ -236,7 +260,9 @@ impl Runner {
     /// Logs an error of the disk once.
     fn log_write(&mut self, written: Result<(), ClusterError>) {
         match &written {
-            Err(e) if !self.failing => tracing::error!("outcomes cannot be saved, which is retried: {e}"),
+            Err(e) if !self.failing => {
+                tracing::error!("outcomes cannot be saved, which is retried: {e}")
+            }
             Ok(()) if self.failing => tracing::info!("outcomes can be saved again"),
             _ => {}
         }
@@ -253,13 +279,19 @@ impl Runner {
             stopped += 1;
         }
         if stopped > 0 {
-            tracing::warn!(stopped, "no master has acknowledged this worker for too long; its attempts are stopped");
+            tracing::warn!(
+                stopped,
+                "no master has acknowledged this worker for too long; its attempts are stopped"
+            );
         }
     }
 
     /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
     /// the leader that this has made. Writes run on another thread; it may be cancelled.
-    pub(in crate::cluster) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
+    pub(in crate::cluster) async fn advance(
+        &mut self,
+        ends: &mut mpsc::Receiver<PendingOutcome>,
+    ) -> Vec<ToLeader> {
         let resending = self.outbox.resend_awaits_write();
         let sendable = tokio::select! {
             biased;
@@ -277,15 +309,27 @@ impl Runner {
         };
         // Outputs have to be released as fast as they were made, so the next ones wait for no timer. The next heartbeat
         // reads them again after an error.
-        let again = if resending { self.due_for_resend().unwrap_or_default() } else { Vec::new() };
+        let again = if resending {
+            self.due_for_resend().unwrap_or_default()
+        } else {
+            Vec::new()
+        };
         if self.outbox.withholds() || self.outbox.resend_awaits_write() && !self.failing {
             self.begin_write();
         }
-        sendable.into_iter().filter_map(|seq| self.message(seq)).chain(again).collect()
+        sendable
+            .into_iter()
+            .filter_map(|seq| self.message(seq))
+            .chain(again)
+            .collect()
     }
 
     fn stage(&mut self, mut ended: PendingOutcome) -> u64 {
-        if self.running.get(&ended.task).is_some_and(|r| r.fence == ended.fence) {
+        if self
+            .running
+            .get(&ended.task)
+            .is_some_and(|r| r.fence == ended.fence)
+        {
             self.running.remove(&ended.task);
             self.counts.running(self.running.len().min(self.capacity));
         }
@@ -294,7 +338,9 @@ impl Runner {
     }
 
     fn message(&self, seq: u64) -> Option<ToLeader> {
-        self.outbox.get(seq).map(|ended| complete(seq, ended.clone()))
+        self.outbox
+            .get(seq)
+            .map(|ended| complete(seq, ended.clone()))
     }
 
     /// Hands the outbox's changes to another thread, unless it is still writing.
@@ -327,7 +373,9 @@ impl Runner {
         // The write in progress, and one for the changes made since it began.
         for _ in 0..2 {
             self.begin_write();
-            let Some(writing) = &mut self.writing else { return };
+            let Some(writing) = &mut self.writing else {
+                return;
+            };
             let written = writing.await;
             self.end_write(written);
         }
@@ -346,7 +394,10 @@ impl Runner {
 
     /// All undelivered outcomes, which each new session sends again.
     pub fn undelivered(&self) -> Vec<ToLeader> {
-        self.outbox.undelivered().map(|(seq, w)| complete(seq, w.clone())).collect()
+        self.outbox
+            .undelivered()
+            .map(|(seq, w)| complete(seq, w.clone()))
+            .collect()
     }
 
     /// Accepted outcomes to send again, because their tasks should have been deleted.
@@ -362,7 +413,9 @@ impl Runner {
         if self.settling.contains(&seq) {
             return;
         }
-        let Some(applying) = self.apply(seq, verdict) else { return };
+        let Some(applying) = self.apply(seq, verdict) else {
+            return;
+        };
         self.settling.insert(seq);
         let applied = self.applied.clone();
         self.tasks.spawn("verdict", async move {
@@ -373,16 +426,26 @@ impl Runner {
 
     /// Applies the leader's decision on an outcome, and waits for the disk.
     pub async fn decided(&mut self, seq: u64, verdict: Verdict) -> Result<(), ClusterError> {
-        let Some(applying) = self.apply(seq, verdict) else { return Ok(()) };
+        let Some(applying) = self.apply(seq, verdict) else {
+            return Ok(());
+        };
         applying.await;
-        self.outbox.decided(seq, verdict == Verdict::Accepted, (self.log_ms)())
+        self.outbox
+            .decided(seq, verdict == Verdict::Accepted, (self.log_ms)())
     }
 
     /// The data plane's part of a decision; `None` for an unknown outcome.
     fn apply(&self, seq: u64, verdict: Verdict) -> Option<BoxFuture<'static, ()>> {
-        let &PendingOutcome { task, fence, ref outcome, .. } = self.outbox.get(seq)?;
+        let &PendingOutcome {
+            task,
+            fence,
+            ref outcome,
+            ..
+        } = self.outbox.get(seq)?;
         Some(match (verdict, outcome) {
-            (Verdict::Accepted, Outcome::Success { result, .. }) => self.data.confirmed(task, fence, *result),
+            (Verdict::Accepted, Outcome::Success { result, .. }) => {
+                self.data.confirmed(task, fence, *result)
+            }
             (Verdict::Accepted, Outcome::Failure { .. }) => self.data.refused(task, fence),
             (Verdict::Stale, _) => {
                 tracing::debug!(%task, %fence, "the outcome came too late, or its task was deleted");
@@ -392,6 +455,19 @@ impl Runner {
     }
 }
 
-fn complete(seq: u64, PendingOutcome { task, fence, outcome, .. }: PendingOutcome) -> ToLeader {
-    ToLeader::Complete { seq, task, fence, outcome }
+fn complete(
+    seq: u64,
+    PendingOutcome {
+        task,
+        fence,
+        outcome,
+        ..
+    }: PendingOutcome,
+) -> ToLeader {
+    ToLeader::Complete {
+        seq,
+        task,
+        fence,
+        outcome,
+    }
 }

@@ -56,11 +56,20 @@ static SESSIONS: AtomicU64 = AtomicU64::new(1);
 
 /// Serves sessions until the node stops.
 pub async fn run(server: Arc<TaskServer>) {
-    let mut inbound = server.link.net.streams().accept(&[PROTOCOL], Class::Control, BOUND);
-    let (unauthenticated, slots) = (PeerLimits::unauthenticated(), Arc::new(Semaphore::new(MAX_SESSIONS)));
+    let mut inbound = server
+        .link
+        .net
+        .streams()
+        .accept(&[PROTOCOL], Class::Control, BOUND);
+    let (unauthenticated, slots) = (
+        PeerLimits::unauthenticated(),
+        Arc::new(Semaphore::new(MAX_SESSIONS)),
+    );
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
-        let Some(permit) = unauthenticated.try_acquire(peer, server.link.is_member(&peer)) else { continue };
+        let Some(permit) = unauthenticated.try_acquire(peer, server.link.is_member(&peer)) else {
+            continue;
+        };
         let (own, slots) = (server.clone(), slots.clone());
         server.link.tasks.spawn("session", async move {
             if let Err(e) = serve(&own, peer, stream, permit, slots).await {
@@ -70,10 +79,16 @@ pub async fn run(server: Arc<TaskServer>) {
     }
 }
 
-async fn send(stream: &mut (impl futures::AsyncWrite + Unpin), down: &HelloResponse) -> Result<(), ClusterError> {
+async fn send(
+    stream: &mut (impl futures::AsyncWrite + Unpin),
+    down: &HelloResponse,
+) -> Result<(), ClusterError> {
     match tokio::time::timeout(WRITE_LIMIT, frame::write(stream, down)).await {
         Ok(written) => Ok(written?),
-        Err(_) => Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT }),
+        Err(_) => Err(ClusterError::Timeout {
+            what: "a frame to a worker".into(),
+            limit: WRITE_LIMIT,
+        }),
     }
 }
 
@@ -87,9 +102,15 @@ async fn serve(
     let first: Option<ToLeader> =
         tokio::time::timeout(FIRST_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES))
             .await
-            .map_err(|_| ClusterError::Timeout { what: "a session's first frame".into(), limit: FIRST_LIMIT })??;
+            .map_err(|_| ClusterError::Timeout {
+                what: "a session's first frame".into(),
+                limit: FIRST_LIMIT,
+            })??;
     let Some(hello @ ToLeader::Hello { .. }) = first else {
-        return Err(ClusterError::Protocol { peer, why: "the first message of a session is not hello".into() });
+        return Err(ClusterError::Protocol {
+            peer,
+            why: "the first message of a session is not hello".into(),
+        });
     };
     let (down, downs) = mpsc::channel(QUEUE);
     let session = match authenticate(server, peer, hello, down) {
@@ -99,14 +120,26 @@ async fn serve(
     if !server.raft.watch().borrow().is_leader {
         return send(
             &mut stream,
-            &HelloResponse::Redirect { leader: server.link.leader(), masters: server.link.masters() },
+            &HelloResponse::Redirect {
+                leader: server.link.leader(),
+                masters: server.link.masters(),
+            },
         )
         .await;
     }
-    let Ok(_slot) = slots.try_acquire_owned() else { return Ok(()) };
+    let Ok(_slot) = slots.try_acquire_owned() else {
+        return Ok(());
+    };
     drop(permit);
     let lease_extension_ms = lease::extension_ms(server.raft.timing().election_max_ms);
-    send(&mut stream, &HelloResponse::Welcome { masters: server.link.masters(), lease_extension_ms }).await?;
+    send(
+        &mut stream,
+        &HelloResponse::Welcome {
+            masters: server.link.masters(),
+            lease_extension_ms,
+        },
+    )
+    .await?;
     let (mut reader, mut writer) = stream.split();
     let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
     let group = server.link.tasks.child();
@@ -114,7 +147,8 @@ async fn serve(
     group.spawn("session reader", async move {
         while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
             // Its release may have been unknown when the session began.
-            let is_outdated = !link.net.filter().admitted().to_content(&peer) && link.is_outdated(&peer);
+            let is_outdated =
+                !link.net.filter().admitted().to_content(&peer) && link.is_outdated(&peer);
             if is_outdated || read.send(up).await.is_err() {
                 return;
             }
@@ -122,7 +156,10 @@ async fn serve(
     });
     let (out, frames) = mpsc::channel(FRAMES);
     let writing = group.spawn("session writer", async move {
-        if frame::write_all(&mut writer, ReceiverStream::new(frames)).await.is_ok() {
+        if frame::write_all(&mut writer, ReceiverStream::new(frames))
+            .await
+            .is_ok()
+        {
             let _ = writer.close().await;
         }
     });
@@ -160,18 +197,28 @@ async fn serve_session(
 ) -> Result<(), ClusterError> {
     let NewSession { node, id, role, .. } = session;
     heard(server, node, role);
-    server.leader_task.send(LeaderMsg::Session(Box::new(session))).await.map_err(|_| ClusterError::Stopped)?;
+    server
+        .leader_task
+        .send(LeaderMsg::Session(Box::new(session)))
+        .await
+        .map_err(|_| ClusterError::Stopped)?;
 
     let ended = match server.ask(LeaderMsg::Heartbeats).await {
         Ok(heartbeats) => forward(server, &heartbeats, (node, id, role), ups, &out, downs).await,
         Err(e) => Err(e),
     };
     if !server.raft.watch().borrow().is_leader {
-        let _ = out.try_send(ToWorker::Redirect { leader: server.link.leader(), masters: server.link.masters() });
+        let _ = out.try_send(ToWorker::Redirect {
+            leader: server.link.leader(),
+            masters: server.link.masters(),
+        });
     }
     drop(out);
 
-    let _ = server.leader_task.send(LeaderMsg::SessionEnded { node, id }).await;
+    let _ = server
+        .leader_task
+        .send(LeaderMsg::SessionEnded { node, id })
+        .await;
     ended
 }
 
@@ -181,26 +228,69 @@ fn authenticate(
     hello: ToLeader,
     down: mpsc::Sender<ToWorker>,
 ) -> Result<NewSession, ClusterError> {
-    let ToLeader::Hello { certificate, storage_id, kinds, capacity, running, .. } = hello else {
-        return Err(ClusterError::Protocol { peer, why: "the first message of a session is not hello".into() });
+    let ToLeader::Hello {
+        certificate,
+        storage_id,
+        kinds,
+        capacity,
+        running,
+        ..
+    } = hello
+    else {
+        return Err(ClusterError::Protocol {
+            peer,
+            why: "the first message of a session is not hello".into(),
+        });
     };
     certificate.verify_shown_by(peer, &server.link.cluster, server.link.clock.now_ms())?;
     // Masters run tasks while no worker is available.
-    certificate.require(Role::Master).or_else(|_| certificate.require(Role::Worker))?;
-    let refused = |message: String| ClusterError::Refused { kind: Kind::Denied, message };
-    let node = certificate.node.ok_or_else(|| refused("the certificate of a worker has no node id".into()))?;
-    if server.raft.state().was_removed(&peer, node).map_err(storage)? {
-        return Err(refused(format!("member {node} was removed from the cluster")));
+    certificate
+        .require(Role::Master)
+        .or_else(|_| certificate.require(Role::Worker))?;
+    let refused = |message: String| ClusterError::Refused {
+        kind: Kind::Denied,
+        message,
+    };
+    let node = certificate
+        .node
+        .ok_or_else(|| refused("the certificate of a worker has no node id".into()))?;
+    if server
+        .raft
+        .state()
+        .was_removed(&peer, node)
+        .map_err(storage)?
+    {
+        return Err(refused(format!(
+            "member {node} was removed from the cluster"
+        )));
     }
     if server.link.net.filter().is_private() && server.link.is_outdated(&peer) {
         return Err(refused(OUTDATED.into()));
     }
     // This master may not have applied the admission yet; the certificate suffices.
-    if server.raft.state().member(node).map_err(storage)?.is_some_and(|member| member.storage_id != storage_id) {
-        return Err(ClusterError::Identity { node, reason: "another disk was admitted under this number".into() });
+    if server
+        .raft
+        .state()
+        .member(node)
+        .map_err(storage)?
+        .is_some_and(|member| member.storage_id != storage_id)
+    {
+        return Err(ClusterError::Identity {
+            node,
+            reason: "another disk was admitted under this number".into(),
+        });
     }
     let id = SESSIONS.fetch_add(1, Ordering::Relaxed);
-    Ok(NewSession { id, node, peer, role: certificate.role, kinds, capacity, running, down })
+    Ok(NewSession {
+        id,
+        node,
+        peer,
+        role: certificate.role,
+        kinds,
+        capacity,
+        running,
+        down,
+    })
 }
 
 type Commit = BoxFuture<'static, Result<(u64, Verdict), ClusterError>>;
@@ -218,7 +308,9 @@ async fn forward(
     let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
     let silence = tokio::time::sleep(HEARTBEAT_TIMEOUT);
     // The latest heartbeat, until it is acknowledged.
-    let renew = |seq: u64, running: Vec<(TaskId, Fence)>| async move { (seq, heartbeats.renew(node, &running).await) };
+    let renew = |seq: u64, running: Vec<(TaskId, Fence)>| async move {
+        (seq, heartbeats.renew(node, &running).await)
+    };
     let renewal = Fuse::terminated();
     tokio::pin!(silence, renewal);
     // Messages wait here while the leader task is busy, so that heartbeats pass them. It copes with the loss of any.
@@ -285,7 +377,10 @@ async fn forward(
 
 async fn write(out: &mpsc::Sender<ToWorker>, down: ToWorker) -> Result<(), ClusterError> {
     let sent = out.send_timeout(down, WRITE_LIMIT).await;
-    sent.map_err(|_| ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT })
+    sent.map_err(|_| ClusterError::Timeout {
+        what: "a frame to a worker".into(),
+        limit: WRITE_LIMIT,
+    })
 }
 
 /// Tells the failure detector of a heartbeat. Only workers count: masters send `Hello` as long as their Raft runs.
@@ -299,25 +394,46 @@ fn deadline() -> tokio::time::Instant {
     tokio::time::Instant::from_std(time::now() + HEARTBEAT_TIMEOUT)
 }
 
-fn commit(raft: Raft, node: NodeId, seq: u64, task: TaskId, fence: Fence, outcome: Outcome) -> Commit {
+fn commit(
+    raft: Raft,
+    node: NodeId,
+    seq: u64,
+    task: TaskId,
+    fence: Fence,
+    outcome: Outcome,
+) -> Commit {
     async move {
         let holders = match &outcome {
-            Outcome::Success { result: Some(_), .. } => vec![node],
+            Outcome::Success {
+                result: Some(_), ..
+            } => vec![node],
             _ => Vec::new(),
         };
-        let request = Request::once(Command::Complete { task, fence, node, outcome, holders });
+        let request = Request::once(Command::Complete {
+            task,
+            fence,
+            node,
+            outcome,
+            holders,
+        });
         loop {
             match raft.propose(vec![request.clone()]).await {
                 Ok(replies) => match replies.into_iter().next() {
                     Some(Reply::Completed { .. }) => return Ok((seq, Verdict::Accepted)),
-                    Some(Reply::Refused { kind: Kind::Busy, .. }) => {}
+                    Some(Reply::Refused {
+                        kind: Kind::Busy, ..
+                    }) => {}
                     // An old attempt, or a deleted task.
                     _ => return Ok((seq, Verdict::Stale)),
                 },
                 Err(ProposeError::Busy | ProposeError::Timeout) => {}
                 // A leader that briefly misses its majority need not redirect the worker.
                 Err(ProposeError::NotLeader { .. }) if raft.watch().borrow().is_leader => {}
-                Err(e) => return Err(ClusterError::NoLeader { reason: e.to_string() }),
+                Err(e) => {
+                    return Err(ClusterError::NoLeader {
+                        reason: e.to_string(),
+                    });
+                }
             }
             tokio::time::sleep(BUSY_PAUSE).await;
         }

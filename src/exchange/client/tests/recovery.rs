@@ -38,9 +38,17 @@ fn lost_replies_are_requested_again_from_the_only_peer() {
         sim.client.provider(session, sim.nodes[0].id, sim.now);
         sim.want_all(session, 0..250);
         sim.run(Duration::from_secs(limit));
-        assert_eq!(sim.got.len(), 250, "with {loss} of a hundred lost, after {limit} s");
+        assert_eq!(
+            sim.got.len(),
+            250,
+            "with {loss} of a hundred lost, after {limit} s"
+        );
         assert_eq!(sim.unasked, 0);
-        assert!(sim.late < 25, "{} duplicates with {loss} of a hundred lost", sim.late);
+        assert!(
+            sim.late < 25,
+            "{} duplicates with {loss} of a hundred lost",
+            sim.late
+        );
     }
 }
 
@@ -52,7 +60,11 @@ fn a_silent_only_peer_gets_requests_again_and_at_once_in_the_next_session() {
     sim.want_all(session, 0..100);
     sim.run(Duration::from_secs(20));
     assert!(sim.got.is_empty());
-    assert!(sim.asked[0] < 100, "{} wants told to a silent peer", sim.asked[0]);
+    assert!(
+        sim.asked[0] < 100,
+        "{} wants told to a silent peer",
+        sim.asked[0]
+    );
     sim.client.close(session);
     sim.act();
     sim.nodes[0].behavior = Behavior::Honest;
@@ -78,7 +90,8 @@ fn received_blocks_are_not_requested_again_before_they_are_stored() {
     // A delivery after the timeout: the other blocks are awaited without repeating their entries.
     sim.run(Duration::from_secs(15));
     let told = sim.asked[0];
-    sim.client.arrived(peer, &[(cid(0), SIZE)], sim.now, sim.now);
+    sim.client
+        .arrived(peer, &[(cid(0), SIZE)], sim.now, sim.now);
     sim.act();
     assert_eq!(sim.asked[0], told);
     sim.check();
@@ -93,12 +106,20 @@ fn wants_are_cancelled_at_refusing_peers_after_delivery() {
     sim.client.provider(session, sim.nodes[0].id, sim.now);
     sim.want_all(session, 0..100);
     sim.run(ms(4000));
-    assert!(sim.asked[0] > ClientLimits::default().probe_blocks, "{} refused", sim.asked[0]);
+    assert!(
+        sim.asked[0] > ClientLimits::default().probe_blocks,
+        "{} refused",
+        sim.asked[0]
+    );
     sim.client.connected(sim.nodes[1].id, 0.5, true, sim.now);
     sim.client.provider(session, sim.nodes[1].id, sim.now);
     sim.run(ms(3000));
     assert_eq!(sim.from(1), 100);
-    assert_eq!(sim.nodes[0].server.partners(), 0, "the refusing peer still has wants");
+    assert_eq!(
+        sim.nodes[0].server.partners(),
+        0,
+        "the refusing peer still has wants"
+    );
 }
 
 #[test]
@@ -134,7 +155,12 @@ fn two_providers_share_the_work() {
     sim.want_all(session, 0..400);
     sim.run(ms(20_000));
     assert_eq!(sim.got.len(), 400);
-    assert!(sim.from(0) > 100 && sim.from(1) > 100, "{} {}", sim.from(0), sim.from(1));
+    assert!(
+        sim.from(0) > 100 && sim.from(1) > 100,
+        "{} {}",
+        sim.from(0),
+        sim.from(1)
+    );
     assert!(sim.late < 20, "{} duplicates", sim.late);
 }
 
@@ -151,7 +177,12 @@ fn a_slow_link_causes_few_duplicates() {
 }
 
 fn any_behavior() -> impl Strategy<Value = Behavior> {
-    prop_oneof![Just(Behavior::Honest), Just(Behavior::Stalls), Just(Behavior::Promises), Just(Behavior::Junk)]
+    prop_oneof![
+        Just(Behavior::Honest),
+        Just(Behavior::Stalls),
+        Just(Behavior::Promises),
+        Just(Behavior::Junk)
+    ]
 }
 
 proptest! {
@@ -236,9 +267,18 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
         };
         (20..20_000).step_by(20).find(done).unwrap()
     };
-    let all = [Behavior::Stalls, Behavior::Promises, Behavior::Junk, Behavior::Honest].map(|kind| [kind; 5]);
+    let all = [
+        Behavior::Stalls,
+        Behavior::Promises,
+        Behavior::Junk,
+        Behavior::Honest,
+    ]
+    .map(|kind| [kind; 5]);
     let (alone, among) = (milliseconds(&all[3]), milliseconds(all.as_flattened()));
-    assert!(among <= 2 * alone, "{alone} ms from good ones alone, {among} ms among bad ones");
+    assert!(
+        among <= 2 * alone,
+        "{alone} ms from good ones alone, {among} ms among bad ones"
+    );
 }
 
 /// Runs for `seconds`, in which every provider search ends without a result.
@@ -260,15 +300,22 @@ fn searches_go_on_beside_a_provider_that_lacks_a_block_or_is_silent() {
         sim.want_all(session, 0..1);
         run_and_find_nobody(&mut sim, 45);
         let report = sim.client.report(session);
-        assert!((5..=8).contains(&report.searches), "{behavior:?}: {report:?}");
+        assert!(
+            (5..=8).contains(&report.searches),
+            "{behavior:?}: {report:?}"
+        );
     }
 }
 
 #[test]
 fn a_silent_provider_does_not_keep_the_last_block_from_other_peers() {
-    let behaviors: Vec<_> = std::iter::once(Behavior::Stalls).chain([Behavior::Honest; 20]).collect();
+    let behaviors: Vec<_> = std::iter::once(Behavior::Stalls)
+        .chain([Behavior::Honest; 20])
+        .collect();
     let mut sim = Sim::new(&behaviors, 1);
-    sim.nodes[1..20].iter_mut().for_each(|node| node.has.clear());
+    sim.nodes[1..20]
+        .iter_mut()
+        .for_each(|node| node.has.clear());
     // Ranked last.
     sim.client.rate(&sim.nodes[20].id, 0.45, true);
     let session = sim.client.open(cid(0));

@@ -6,7 +6,10 @@ use super::*;
 fn slow(rates: &[f64], blocks: u32) -> (Sim, SessionId) {
     let mut sim = Sim::new(&vec![Behavior::Honest; rates.len()], blocks);
     sim.parts = true;
-    sim.nodes.iter_mut().zip(rates).for_each(|(node, rate)| node.rate = *rate);
+    sim.nodes
+        .iter_mut()
+        .zip(rates)
+        .for_each(|(node, rate)| node.rate = *rate);
     let session = sim.client.open(cid(0));
     (0..rates.len()).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
     (sim, session)
@@ -20,11 +23,19 @@ fn blocks_with_slow_progress_are_requested_once() {
         for n in 0..12 {
             sim.want_all(session, n..n + 1);
             sim.run(Duration::from_secs(20));
-            assert_eq!((sim.got.len(), sim.late), (n as usize + 1, 0), "block {n} at {rate} bytes/s");
+            assert_eq!(
+                (sim.got.len(), sim.late),
+                (n as usize + 1, 0),
+                "block {n} at {rate} bytes/s"
+            );
         }
         assert_eq!(sim.asked.iter().sum::<usize>(), 12, "at {rate} bytes/s");
         let wall = sim.wall();
-        assert!(sim.nodes.iter().all(|node| sim.reputation.score(&node.id, wall).failures_in_a_row == 0));
+        assert!(
+            sim.nodes
+                .iter()
+                .all(|node| sim.reputation.score(&node.id, wall).failures_in_a_row == 0)
+        );
     }
 }
 
@@ -34,7 +45,11 @@ fn a_slow_provider_sends_every_block_once() {
         let (mut sim, session) = slow(&[rate], 40);
         sim.want_all(session, 0..40);
         sim.run(Duration::from_secs(900));
-        assert_eq!((sim.got.len(), sim.late, sim.asked[0]), (40, 0, 40), "at {rate} bytes/s");
+        assert_eq!(
+            (sim.got.len(), sim.late, sim.asked[0]),
+            (40, 0, 40),
+            "at {rate} bytes/s"
+        );
     }
 }
 
@@ -100,7 +115,12 @@ fn two_slow_providers_send_few_duplicates() {
     sim.want_all(session, 0..16);
     sim.run(Duration::from_secs(200));
     assert_eq!(sim.got.len(), 16);
-    assert!(sim.from(1) > 0 && sim.late <= 2, "{} twice, {:?}", sim.late, sim.asked);
+    assert!(
+        sim.from(1) > 0 && sim.late <= 2,
+        "{} twice, {:?}",
+        sim.late,
+        sim.asked
+    );
 }
 
 #[test]
@@ -117,8 +137,14 @@ fn sessions_take_turns_at_a_peer() {
             sim.run(Duration::from_secs_f64(f64::from(SIZE) / rate));
         }
         for blocks in [0..100, 100..200, 200..300] {
-            let got = blocks.clone().filter(|n| sim.got.iter().any(|(got, _)| *got == cid(*n))).count();
-            assert!(got >= 20, "{got} of the blocks {blocks:?} at {rate} bytes/s");
+            let got = blocks
+                .clone()
+                .filter(|n| sim.got.iter().any(|(got, _)| *got == cid(*n)))
+                .count();
+            assert!(
+                got >= 20,
+                "{got} of the blocks {blocks:?} at {rate} bytes/s"
+            );
         }
     }
 }
@@ -127,7 +153,11 @@ fn sessions_take_turns_at_a_peer() {
 fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
     let (mut sim, small) = slow(&[1e9], 0);
     let (peer, now) = (sim.nodes[0].id, sim.now);
-    sim.client.sessions.get_mut(&small).unwrap().got(peer, 16_384);
+    sim.client
+        .sessions
+        .get_mut(&small)
+        .unwrap()
+        .got(peer, 16_384);
     sim.want_all(small, 0..1_000);
     let large = sim.client.open(cid(1_000));
     sim.client.provider(large, peer, now);
@@ -149,7 +179,10 @@ fn blocks_that_wait_for_capacity_do_not_outrank_a_request_that_was_sent_before()
     sim.client.arrived(peer, &[(cid(0), SIZE)], now, now);
     let (later, _) = sim.client.drain(&peer, 512).unwrap();
     assert_eq!(earlier[0].cid, cid(100));
-    assert!(later[0].priority < earlier[0].priority, "{later:?} outranks {earlier:?}");
+    assert!(
+        later[0].priority < earlier[0].priority,
+        "{later:?} outranks {earlier:?}"
+    );
 }
 
 #[test]
@@ -161,8 +194,10 @@ fn a_block_comes_closer_while_it_waits_behind_others_and_not_after_a_refusal() {
     sim.client.provider(blocked, peer, start);
     sim.client.want(probing, cid(100), start + ms(1));
     sim.client.want(blocked, cid(101), start + ms(1));
-    let progress =
-        |sim: &Sim| [(large, 99), (probing, 100), (blocked, 101)].map(|(id, n)| sim.client.last_progress(id, &cid(n)));
+    let progress = |sim: &Sim| {
+        [(large, 99), (probing, 100), (blocked, 101)]
+            .map(|(id, n)| sim.client.last_progress(id, &cid(n)))
+    };
     assert_eq!(progress(&sim), [None; 3]);
     let later = start + ms(10);
     sim.client.arrived(peer, &[(cid(0), SIZE)], later, later);
@@ -193,6 +228,11 @@ fn a_distant_peer_sends_the_small_blocks_of_many_sessions_in_few_round_trips() {
     want_singly(&mut sim, 300..600);
     assert!(sim.asked[0] <= 300 + 70, "{:?}", sim.asked);
     sim.run(Duration::from_secs(300));
-    assert!(sim.asked[0] - sim.got.len() <= 5, "{:?} for {}", sim.asked, sim.got.len());
+    assert!(
+        sim.asked[0] - sim.got.len() <= 5,
+        "{:?} for {}",
+        sim.asked,
+        sim.got.len()
+    );
     assert_eq!((sim.got.len() > 400, sim.late), (true, 0));
 }

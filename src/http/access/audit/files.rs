@@ -48,7 +48,10 @@ fn split_by_token(oldest: &Path) -> io::Result<()> {
     by_file.sort_by_key(|(_, lines)| lines.len());
 
     let folder = oldest.with_file_name(TOKENS_FOLDER);
-    DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&folder)?;
     for (file, lines) in by_file {
         let path = folder.join(file);
         for part in lines.chunks(LINES_PER_WRITE) {
@@ -82,7 +85,10 @@ fn old(path: &Path, number: u32) -> PathBuf {
 }
 
 fn rotate(path: &Path, old_files: u32) -> io::Result<()> {
-    for number in (1..old_files).rev().filter(|number| old(path, *number).exists()) {
+    for number in (1..old_files)
+        .rev()
+        .filter(|number| old(path, *number).exists())
+    {
         fs::rename(old(path, number), old(path, number + 1))?;
     }
     fs::rename(path, old(path, 1))
@@ -90,7 +96,12 @@ fn rotate(path: &Path, old_files: u32) -> io::Result<()> {
 
 /// Opens the file anew each time, so that other programs can move it away.
 fn write(path: &Path, lines: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+    let mut file = OpenOptions::new()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(path)?;
     let whole = file.metadata()?.len();
-    file.write_all(lines).inspect_err(|_| drop(file.set_len(whole)))
+    file.write_all(lines)
+        .inspect_err(|_| drop(file.set_len(whole)))
 }

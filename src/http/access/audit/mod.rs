@@ -61,8 +61,14 @@ impl AuditLog {
     }
 
     /// Starts the line of a request, and copies its JSON body as the handler reads it.
-    pub fn begin(self: &Arc<Self>, route: &'static Route, caller: &Caller, request: &mut Request) -> Entry {
-        let body = matches!(route.body, Some(RequestBody::Json(_))).then(Arc::<Mutex<Vec<u8>>>::default);
+    pub fn begin(
+        self: &Arc<Self>,
+        route: &'static Route,
+        caller: &Caller,
+        request: &mut Request,
+    ) -> Entry {
+        let body =
+            matches!(route.body, Some(RequestBody::Json(_))).then(Arc::<Mutex<Vec<u8>>>::default);
         if let Some(copy) = body.clone() {
             let copying = std::mem::take(request.body_mut()).map_frame(move |frame| {
                 let mut copy = lock(&copy);
@@ -77,7 +83,10 @@ impl AuditLog {
         let form = FormArgs::default();
         request.extensions_mut().insert(form.clone());
 
-        let remote = request.extensions().get::<Connection>().map(|connection| connection.remote);
+        let remote = request
+            .extensions()
+            .get::<Connection>()
+            .map(|connection| connection.remote);
         Entry {
             log: self.clone(),
             route,
@@ -164,7 +173,11 @@ impl Entry {
     }
 
     fn subject(&self) -> Map<String, Value> {
-        let body = self.body.as_ref().map(|body| std::mem::take(&mut *lock(body))).unwrap_or_default();
+        let body = self
+            .body
+            .as_ref()
+            .map(|body| std::mem::take(&mut *lock(body)))
+            .unwrap_or_default();
         subject::of(self.route, &Params::of(&self.uri, false), &self.form, &body)
     }
 }
@@ -172,7 +185,10 @@ impl Entry {
 impl Drop for Entry {
     fn drop(&mut self) {
         let line = Line {
-            time: format!("{:.3}", Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()),
+            time: format!(
+                "{:.3}",
+                Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()
+            ),
             token: self.caller.name(),
             from: match self.remote {
                 Some(Remote::Tcp(address)) => address.ip().to_canonical().to_string(),

@@ -38,7 +38,12 @@ impl FormArgs {
 }
 
 /// `body` is the JSON that the handler has read.
-pub(super) fn of(route: &Route, params: &Params, form: &FormArgs, body: &[u8]) -> Map<String, Value> {
+pub(super) fn of(
+    route: &Route,
+    params: &Params,
+    form: &FormArgs,
+    body: &[u8],
+) -> Map<String, Value> {
     let mut subject = match serde_json::from_slice::<Map<String, Value>>(body) {
         Ok(keys) => object(&keys, MAX_DEPTH),
         Err(_) if body.is_empty() => Map::new(),
@@ -46,9 +51,20 @@ pub(super) fn of(route: &Route, params: &Params, form: &FormArgs, body: &[u8]) -
     };
 
     // Parameters that the handler ignores must not pass for the subject.
-    for name in route.params.iter().map(|param| param.name).filter(|name| SUBJECTS.contains(name)) {
-        let Some(last) = params.text(name) else { continue };
-        let value = if REPEATED.contains(&name) { Value::from_iter(params.texts(name)) } else { Value::from(last) };
+    for name in route
+        .params
+        .iter()
+        .map(|param| param.name)
+        .filter(|name| SUBJECTS.contains(name))
+    {
+        let Some(last) = params.text(name) else {
+            continue;
+        };
+        let value = if REPEATED.contains(&name) {
+            Value::from_iter(params.texts(name))
+        } else {
+            Value::from(last)
+        };
         subject.insert(name.into(), abridged(&value, MAX_DEPTH));
     }
 
@@ -67,11 +83,15 @@ pub(super) fn text(text: &str) -> String {
 }
 
 fn args(params: &Params) -> Vec<Value> {
-    list(params.args().map(|arg| text(arg).into()), params.args().count())
+    list(
+        params.args().map(|arg| text(arg).into()),
+        params.args().count(),
+    )
 }
 
 fn list(items: impl Iterator<Item = Value>, count: usize) -> Vec<Value> {
-    let more = (count > MAX_ITEMS).then(|| Value::String(format!("and {} more", count - MAX_ITEMS)));
+    let more =
+        (count > MAX_ITEMS).then(|| Value::String(format!("and {} more", count - MAX_ITEMS)));
     items.take(MAX_ITEMS).chain(more).collect()
 }
 
@@ -81,7 +101,14 @@ fn object(keys: &Map<String, Value>, depth: usize) -> Map<String, Value> {
         if SUBJECTS.contains(&key.as_str()) {
             kept.insert(key.clone(), abridged(value, depth));
         } else if let Some(inputs) = value.as_object().filter(|_| key == WITH) {
-            kept.insert(key.clone(), list(inputs.values().map(|input| abridged(input, 0)), inputs.len()).into());
+            kept.insert(
+                key.clone(),
+                list(
+                    inputs.values().map(|input| abridged(input, 0)),
+                    inputs.len(),
+                )
+                .into(),
+            );
         }
     }
     kept
@@ -91,7 +118,11 @@ fn abridged(value: &Value, depth: usize) -> Value {
     match value {
         Value::String(whole) => text(whole).into(),
         Value::Array(_) | Value::Object(_) if depth == 0 => Value::Null,
-        Value::Array(items) => list(items.iter().map(|item| abridged(item, depth - 1)), items.len()).into(),
+        Value::Array(items) => list(
+            items.iter().map(|item| abridged(item, depth - 1)),
+            items.len(),
+        )
+        .into(),
         Value::Object(keys) => object(keys, depth - 1).into(),
         plain => plain.clone(),
     }

@@ -36,19 +36,36 @@ struct Reader {
 
 impl Run<'_> {
     /// Answers the node until it wants nothing more, and returns its last reply.
-    pub(super) async fn supply(&self, dag: LocalDag, mut reply: UploadReply) -> Result<UploadReply, ClientError> {
-        let reader = Arc::new(Reader { dag: Mutex::new(dag), failure: Mutex::default(), meter: self.meter.clone() });
+    pub(super) async fn supply(
+        &self,
+        dag: LocalDag,
+        mut reply: UploadReply,
+    ) -> Result<UploadReply, ClientError> {
+        let reader = Arc::new(Reader {
+            dag: Mutex::new(dag),
+            failure: Mutex::default(),
+            meter: self.meter.clone(),
+        });
 
         while !reply.wanted.is_empty() {
             let next = self.call(|| reader.clone().request(&reply)).await;
-            if let Some(error) = reader.failure.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            if let Some(error) = reader
+                .failure
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take()
+            {
                 return Err(error.into());
             }
             reply = next?;
         }
 
         blocking(move || {
-            reader.dag.lock().unwrap_or_else(PoisonError::into_inner).save_cache();
+            reader
+                .dag
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .save_cache();
             Ok(reply)
         })
         .await
@@ -80,7 +97,9 @@ impl Reader {
         let last_sent = Cell::new(time::now());
         let send = |piece: Vec<u8>| {
             last_sent.set(time::now());
-            pieces.blocking_send(Ok(piece.into())).map_err(stream_closed)
+            pieces
+                .blocking_send(Ok(piece.into()))
+                .map_err(stream_closed)
         };
 
         let empty = Cid::new_v1(Codec::Raw.code(), Hash::Identity.digest(&[])?);
@@ -105,6 +124,10 @@ impl Reader {
                 send(std::mem::take(&mut piece))?;
             }
         }
-        if piece.is_empty() { Ok(()) } else { send(piece) }
+        if piece.is_empty() {
+            Ok(())
+        } else {
+            send(piece)
+        }
     }
 }

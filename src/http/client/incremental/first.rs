@@ -18,13 +18,24 @@ const OPENING_BYTES: u64 = 4_096;
 const MIN_SAVING_DIVISOR: u64 = 100;
 
 impl Run<'_> {
-    pub(super) async fn is_first(&self, terms: &UploadTerms, scan: &Scan, cache: &FileCache) -> bool {
+    pub(super) async fn is_first(
+        &self,
+        terms: &UploadTerms,
+        scan: &Scan,
+        cache: &FileCache,
+    ) -> bool {
         if !self.how.is_local || terms.room.is_some() || self.options.only_hash {
             return false;
         }
 
-        let cost = scan.bytes().saturating_add(scan.files.len() as u64 * OPENING_BYTES);
-        let known = scan.files.iter().zip(&cache.known).filter(|(_, hashed)| hashed.is_some());
+        let cost = scan
+            .bytes()
+            .saturating_add(scan.files.len() as u64 * OPENING_BYTES);
+        let known = scan
+            .files
+            .iter()
+            .zip(&cache.known)
+            .filter(|(_, hashed)| hashed.is_some());
         let saving: u64 = known.map(|(file, _)| file.stamp.size + OPENING_BYTES).sum();
         if saving <= cost / MIN_SAVING_DIVISOR {
             return true;
@@ -32,13 +43,28 @@ impl Run<'_> {
 
         // The last upload went to another repo, or was collected.
         match cache.root {
-            Some(root) if !terms.member => self.client.clone().offline().stat(&root.to_string()).await.is_err(),
+            Some(root) if !terms.member => self
+                .client
+                .clone()
+                .offline()
+                .stat(&root.to_string())
+                .await
+                .is_err(),
             _ => false,
         }
     }
 
-    pub(super) async fn add_first(&self, scan: Scan, mut cache: FileCache) -> Result<Added, ClientError> {
-        let positions: HashMap<&[u8], usize> = scan.files.iter().map(|file| &file.name[..]).zip(0..).collect();
+    pub(super) async fn add_first(
+        &self,
+        scan: Scan,
+        mut cache: FileCache,
+    ) -> Result<Added, ClientError> {
+        let positions: HashMap<&[u8], usize> = scan
+            .files
+            .iter()
+            .map(|file| &file.name[..])
+            .zip(0..)
+            .collect();
         let mut learn = |event: &AddEvent| {
             // Names that are not UTF-8 cannot be told apart in events.
             if !event.name.contains(char::REPLACEMENT_CHARACTER)
@@ -47,8 +73,12 @@ impl Run<'_> {
                 cache.known[at] = hashed(event);
             }
         };
-        let added =
-            self.client.add_form(self.paths, self.options, Some(&mut learn), |bytes| self.meter.set(bytes)).await?;
+        let added = self
+            .client
+            .add_form(self.paths, self.options, Some(&mut learn), |bytes| {
+                self.meter.set(bytes)
+            })
+            .await?;
         drop(positions);
 
         cache.root = cid::parse(&added.cid).ok();
@@ -65,5 +95,9 @@ impl Run<'_> {
 
 fn hashed(event: &AddEvent) -> Option<Hashed> {
     let cid = cid::parse(event.hash.as_ref()?).ok()?;
-    Some(Hashed { cid, tsize: event.size.as_ref()?.parse().ok()?, leaves: Bytes::new() })
+    Some(Hashed {
+        cid,
+        tsize: event.size.as_ref()?.parse().ok()?,
+        leaves: Bytes::new(),
+    })
 }

@@ -54,7 +54,11 @@ pub(crate) struct Uploaded {
 
 impl From<Added> for Uploaded {
     fn from(added: Added) -> Self {
-        Uploaded { added, lease_owner: None, warnings: Vec::new() }
+        Uploaded {
+            added,
+            lease_owner: None,
+            warnings: Vec::new(),
+        }
     }
 }
 
@@ -69,7 +73,10 @@ struct Meter {
 
 impl Meter {
     fn done(&self) -> u64 {
-        self.hashed.load(Relaxed).midpoint(self.sent.load(Relaxed)).min(self.total.load(Relaxed))
+        self.hashed
+            .load(Relaxed)
+            .midpoint(self.sent.load(Relaxed))
+            .min(self.total.load(Relaxed))
     }
 
     /// For a plain add, which does both at once.
@@ -80,7 +87,11 @@ impl Meter {
     }
 
     fn check(&self) -> Result<(), ContentError> {
-        if self.cancelled.is_cancelled() { Err(stream_closed(())) } else { Ok(()) }
+        if self.cancelled.is_cancelled() {
+            Err(stream_closed(()))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -102,7 +113,13 @@ impl Client {
         scan: Option<Scan>,
         mut progress: impl FnMut(u64),
     ) -> Result<Uploaded, ClientError> {
-        let run = Run { client: self, paths, options, how, meter: Arc::default() };
+        let run = Run {
+            client: self,
+            paths,
+            options,
+            how,
+            meter: Arc::default(),
+        };
         let _threads = run.meter.cancelled.clone().drop_guard();
 
         let mut adding = Box::pin(run.add(scan));
@@ -117,8 +134,13 @@ impl Client {
 
 impl Run<'_> {
     async fn add(&self, scan: Option<Scan>) -> Result<Uploaded, ClientError> {
-        let Some(roots) = upload::named_roots(self.paths, self.options)? else { return self.add_plainly().await };
-        let name = roots.last().filter(|_| !self.options.wrap).map(|(_, name)| String::from_utf8_lossy(name));
+        let Some(roots) = upload::named_roots(self.paths, self.options)? else {
+            return self.add_plainly().await;
+        };
+        let name = roots
+            .last()
+            .filter(|_| !self.options.wrap)
+            .map(|(_, name)| String::from_utf8_lossy(name));
         let name = name.unwrap_or_default().into_owned();
         let scan = match scan {
             Some(scan) => scan,
@@ -126,24 +148,54 @@ impl Run<'_> {
         };
         self.meter.total.store(scan.bytes(), Relaxed);
 
-        let mut request = UploadRequest { bytes: scan.bytes(), name: name.clone(), ..self.how.request.clone() };
-        let terms: UploadTerms = match self.call(|| self.request("/api/v1/uploads/terms").json(&request)).await {
+        let mut request = UploadRequest {
+            bytes: scan.bytes(),
+            name: name.clone(),
+            ..self.how.request.clone()
+        };
+        let terms: UploadTerms = match self
+            .call(|| self.request("/api/v1/uploads/terms").json(&request))
+            .await
+        {
             // A daemon of an earlier release, or another implementation of Kubo's API.
-            Err(ClientError::Refused { kind: Kind::NotFound, .. } | ClientError::Malformed { .. }) => {
+            Err(
+                ClientError::Refused {
+                    kind: Kind::NotFound,
+                    ..
+                }
+                | ClientError::Malformed { .. },
+            ) => {
                 tracing::info!("the daemon takes no incremental uploads, so all files are read");
                 return self.add_plainly().await;
             }
             terms => terms?,
         };
-        let &AddOptions { empty_dirs, wrap, preserve_mode, preserve_mtime, .. } = self.options;
-        let import = content::AddOptions { empty_dirs, wrap, preserve_mode, preserve_mtime, ..terms.import.options()? };
+        let &AddOptions {
+            empty_dirs,
+            wrap,
+            preserve_mode,
+            preserve_mtime,
+            ..
+        } = self.options;
+        let import = content::AddOptions {
+            empty_dirs,
+            wrap,
+            preserve_mode,
+            preserve_mtime,
+            ..terms.import.options()?
+        };
 
         let (scan, cache) = self.load_cache(scan, import.clone()).await?;
         if self.is_first(&terms, &scan, &cache).await {
             return Ok(self.add_first(scan, cache).await?.into());
         }
 
-        let mut added = Added { cid: String::new(), name, size: scan.bytes(), files: scan.count() };
+        let mut added = Added {
+            cid: String::new(),
+            name,
+            size: scan.bytes(),
+            files: scan.count(),
+        };
         let dag = self.build(scan, cache, import).await?;
         let root = dag.root;
         added.cid = root.to_string();
@@ -154,13 +206,29 @@ impl Run<'_> {
 
         request.bytes = dag.tsize;
         request.base = dag.previous_root().map(|root| root.to_string());
-        let reply = self.call(|| self.request("/api/v1/uploads").arg(root).json(&request)).await?;
-        let UploadReply { lease_owner, warnings, .. } = self.supply(dag, reply).await?;
-        Ok(Uploaded { added, lease_owner, warnings })
+        let reply = self
+            .call(|| self.request("/api/v1/uploads").arg(root).json(&request))
+            .await?;
+        let UploadReply {
+            lease_owner,
+            warnings,
+            ..
+        } = self.supply(dag, reply).await?;
+        Ok(Uploaded {
+            added,
+            lease_owner,
+            warnings,
+        })
     }
 
     async fn add_plainly(&self) -> Result<Uploaded, ClientError> {
-        Ok(self.client.add_form(self.paths, self.options, None, |bytes| self.meter.set(bytes)).await?.into())
+        Ok(self
+            .client
+            .add_form(self.paths, self.options, None, |bytes| {
+                self.meter.set(bytes)
+            })
+            .await?
+            .into())
     }
 
     async fn scan(&self, roots: Vec<upload::NamedRoot>) -> Result<Scan, ClientError> {
@@ -179,7 +247,11 @@ impl Run<'_> {
         .await
     }
 
-    async fn load_cache(&self, scan: Scan, import: content::AddOptions) -> Result<(Scan, FileCache), ClientError> {
+    async fn load_cache(
+        &self,
+        scan: Scan,
+        import: content::AddOptions,
+    ) -> Result<(Scan, FileCache), ClientError> {
         let paths = self.paths.to_vec();
         let how = self.how.clone();
         blocking(move || {
@@ -219,13 +291,21 @@ impl Run<'_> {
 
     /// A request with the options of the add.
     fn request(&self, path: &'static str) -> ApiRequest {
-        ApiRequest { path, ..self.options.request() }
+        ApiRequest {
+            path,
+            ..self.options.request()
+        }
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: impl Fn() -> ApiRequest) -> Result<T, ClientError> {
+    async fn call<T: DeserializeOwned>(
+        &self,
+        request: impl Fn() -> ApiRequest,
+    ) -> Result<T, ClientError> {
         for _ in 1..BUSY_ATTEMPTS {
             match self.client.send(request()).await {
-                Err(ClientError::Refused { kind: Kind::Busy, .. }) => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(ClientError::Refused {
+                    kind: Kind::Busy, ..
+                }) => tokio::time::sleep(BUSY_PAUSE).await,
                 reply => return reply?.json().await,
             }
         }
@@ -234,14 +314,22 @@ impl Run<'_> {
 }
 
 fn check_room(dag: &LocalDag, terms: &UploadTerms) -> Result<(), ClientError> {
-    let Some(room) = terms.room.filter(|room| dag.tsize > *room && dag.distinct_bytes() > *room) else { return Ok(()) };
+    let Some(room) = terms
+        .room
+        .filter(|room| dag.tsize > *room && dag.distinct_bytes() > *room)
+    else {
+        return Ok(());
+    };
     let message = format!(
         "the content is too large for this cluster: it has {}, and the members can keep {} with its number of copies. \
          Add workers, or raise their `storage.max`",
         format_size(dag.distinct_bytes()),
         format_size(room)
     );
-    Err(ClientError::Refused { kind: Kind::Conflict, message })
+    Err(ClientError::Refused {
+        kind: Kind::Conflict,
+        message,
+    })
 }
 
 async fn blocking<T: Send + 'static>(

@@ -24,10 +24,15 @@ pub(super) fn may_respond_early(version: Version, headers: &HeaderMap) -> bool {
     if version != Version::HTTP_11 {
         return version > Version::HTTP_11;
     }
-    let is_proxied =
-        ["via", "forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|name| headers.contains_key(*name));
+    let is_proxied = ["via", "forwarded", "x-forwarded-for", "x-real-ip"]
+        .iter()
+        .any(|name| headers.contains_key(*name));
     // nginx adds no header by default. But it drops `TE`, and puts its own framing before the headers of the client.
-    let telling = [header::USER_AGENT, header::CONTENT_LENGTH, header::TRANSFER_ENCODING];
+    let telling = [
+        header::USER_AGENT,
+        header::CONTENT_LENGTH,
+        header::TRANSFER_ENCODING,
+    ];
     let first = headers.keys().find(|name| telling.contains(name));
     !is_proxied && (headers.contains_key(header::TE) || first == Some(&header::USER_AGENT))
 }
@@ -44,7 +49,14 @@ pub(super) struct Backlog {
 
 impl Backlog {
     pub(super) fn new(repo: Repo, client: mpsc::Sender<Bytes>) -> Self {
-        Backlog { repo, client, file: None, read: 0, written: 0, newest: Vec::new() }
+        Backlog {
+            repo,
+            client,
+            file: None,
+            read: 0,
+            written: 0,
+            newest: Vec::new(),
+        }
     }
 
     /// Takes `lines` as they come, until they end or the client goes. With `early`, the client gets what it takes meanwhile.
@@ -92,7 +104,8 @@ impl Backlog {
         }
         let (bytes, at) = (std::mem::take(&mut self.newest), self.written);
         self.written += bytes.len() as u64;
-        self.with_file(move |file| file.write_all_at(&bytes, at)).await
+        self.with_file(move |file| file.write_all_at(&bytes, at))
+            .await
     }
 
     async fn pop(&mut self) -> Result<Bytes, HttpError> {
@@ -100,21 +113,37 @@ impl Backlog {
             (self.read, self.written) = (0, 0);
             return Ok(std::mem::take(&mut self.newest).into());
         }
-        let (mut bytes, at) = (vec![0; (self.written - self.read).min(MEMORY_BYTES as u64) as usize], self.read);
+        let (mut bytes, at) = (
+            vec![0; (self.written - self.read).min(MEMORY_BYTES as u64) as usize],
+            self.read,
+        );
         self.read += bytes.len() as u64;
-        self.with_file(move |file| file.read_exact_at(&mut bytes, at).map(|()| bytes.into())).await
+        self.with_file(move |file| file.read_exact_at(&mut bytes, at).map(|()| bytes.into()))
+            .await
     }
 
     async fn with_file<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&File) -> io::Result<T> + Send + 'static,
     ) -> Result<T, HttpError> {
-        let failed =
-            |e: io::Error| HttpError::new(HasKind::kind(&e), format!("the unread response cannot be kept: {e}"));
+        let failed = |e: io::Error| {
+            HttpError::new(
+                HasKind::kind(&e),
+                format!("the unread response cannot be kept: {e}"),
+            )
+        };
         let file = match &self.file {
             Some(file) => file.clone(),
-            None => self.file.insert(Arc::new(tempfile::tempfile_in(self.repo.scratch()?).map_err(failed)?)).clone(),
+            None => self
+                .file
+                .insert(Arc::new(
+                    tempfile::tempfile_in(self.repo.scratch()?).map_err(failed)?,
+                ))
+                .clone(),
         };
-        spawn_blocking(move || work(&file)).await.map_err(|_| HttpError::stopping())?.map_err(failed)
+        spawn_blocking(move || work(&file))
+            .await
+            .map_err(|_| HttpError::stopping())?
+            .map_err(failed)
     }
 }

@@ -27,13 +27,20 @@ async fn server(answers: Answers) -> (Node, mpsc::Receiver<crate::net::Stream>) 
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.kad_server = false;
     let node = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
-    let mut inbound = node.net.streams().accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 256);
+    let mut inbound = node
+        .net
+        .streams()
+        .accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 256);
     let (silent, unanswered) = mpsc::channel(256);
     node.tasks.spawn("dht server", async move {
         while let Some(inbound) = inbound.recv().await {
             let mut stream = inbound.stream;
-            let request = wire::read(&mut stream, wire::MAX_REQUEST_BYTES, &wire::read_permits()).await.unwrap();
-            let answer = answers.get(&(request.r#type(), request.key.to_vec())).cloned();
+            let request = wire::read(&mut stream, wire::MAX_REQUEST_BYTES, &wire::read_permits())
+                .await
+                .unwrap();
+            let answer = answers
+                .get(&(request.r#type(), request.key.to_vec()))
+                .cloned();
             // As in the refresh of a routing table.
             let unknown = || (request.r#type() == MessageType::FindNode).then(|| request.clone());
             match answer.or_else(unknown) {
@@ -52,7 +59,10 @@ async fn server(answers: Answers) -> (Node, mpsc::Receiver<crate::net::Stream>) 
 }
 
 fn providers(list: impl IntoIterator<Item = wire::Peer>) -> Message {
-    Message { provider_peers: list.into_iter().collect(), ..wire::request(MessageType::GetProviders, b"key") }
+    Message {
+        provider_peers: list.into_iter().collect(),
+        ..wire::request(MessageType::GetProviders, b"key")
+    }
 }
 
 fn at(port: u16) -> Multiaddr {
@@ -65,11 +75,23 @@ async fn responses_of_several_megabytes_are_read() {
     let departed = vec![wire::peer(PeerId::random(), &[]); 60_000];
     let answer = providers(departed.into_iter().chain([wire::peer(provider, &[at(7)])]));
     assert!(prost::Message::encoded_len(&answer) > 1 << 20);
-    let (server, _unanswered) = server([((MessageType::GetProviders, b"key".to_vec()), answer)].into()).await;
+    let (server, _unanswered) =
+        server([((MessageType::GetProviders, b"key".to_vec()), answer)].into()).await;
     let node = Node::new().await;
     node.meet(&server).await;
-    let record = soon("a provider", node.net.dht().find_providers(b"key", 1).await.recv()).await;
-    assert_eq!(record, Some(ProviderRecord { peer: provider, addrs: vec![at(7)], from: server.id() }));
+    let record = soon(
+        "a provider",
+        node.net.dht().find_providers(b"key", 1).await.recv(),
+    )
+    .await;
+    assert_eq!(
+        record,
+        Some(ProviderRecord {
+            peer: provider,
+            addrs: vec![at(7)],
+            from: server.id()
+        })
+    );
 }
 
 #[tokio::test]
@@ -92,7 +114,10 @@ async fn providers_without_addresses_are_looked_up() {
     let mut found = node.net.dht().find_providers(b"key", 10).await;
     let mut records = HashMap::new();
     while let Some(record) = soon("a provider", found.recv()).await {
-        assert!(records.insert(record.peer, record.addrs).is_none(), "named once");
+        assert!(
+            records.insert(record.peer, record.addrs).is_none(),
+            "named once"
+        );
     }
     assert_eq!(records, HashMap::from([(provider, addrs), (lost, vec![])]));
 }
@@ -100,16 +125,35 @@ async fn providers_without_addresses_are_looked_up() {
 #[tokio::test]
 async fn answers_have_the_addresses_that_browsers_need() {
     let announce: Vec<Multiaddr> = ["quic-v1/webtransport", "webrtc-direct"]
-        .map(|transport| format!("/ip4/127.0.0.1/udp/4001/{transport}").parse().unwrap())
+        .map(|transport| {
+            format!("/ip4/127.0.0.1/udp/4001/{transport}")
+                .parse()
+                .unwrap()
+        })
         .into();
-    let options = NetOptions { announce: announce.clone(), ..NetOptions::new(Keypair::generate_ed25519()) };
-    let (peer, server) = (Node::with(options, Arc::new(MemoryDhtStore::default())).await, Node::new().await);
+    let options = NetOptions {
+        announce: announce.clone(),
+        ..NetOptions::new(Keypair::generate_ed25519())
+    };
+    let (peer, server) = (
+        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
+        Node::new().await,
+    );
     peer.meet(&server).await;
     let request = wire::request(MessageType::FindNode, b"key");
-    let answer = server.net.dht().dhts[0].answer(PeerId::random(), &request).unwrap().unwrap();
+    let answer = server.net.dht().dhts[0]
+        .answer(PeerId::random(), &request)
+        .unwrap()
+        .unwrap();
     let (_, named) = wire::peers(&answer.closer_peers).next().unwrap();
-    assert!(announce.iter().all(|address| named.contains(address)), "{named:?}");
-    assert_eq!(server.net.peers().addresses_of(&peer.id()), peer.net.peers().listen_addrs());
+    assert!(
+        announce.iter().all(|address| named.contains(address)),
+        "{named:?}"
+    );
+    assert_eq!(
+        server.net.peers().addresses_of(&peer.id()),
+        peer.net.peers().listen_addrs()
+    );
 }
 
 #[tokio::test]
@@ -122,7 +166,13 @@ async fn a_provider_is_not_named_to_itself() {
     dht.answer(provider, &record).unwrap();
 
     let request = wire::request(MessageType::GetProviders, b"key");
-    let named_to = |asker: PeerId| dht.answer(asker, &request).unwrap().unwrap().provider_peers.len();
+    let named_to = |asker: PeerId| {
+        dht.answer(asker, &request)
+            .unwrap()
+            .unwrap()
+            .provider_peers
+            .len()
+    };
     assert_eq!(named_to(PeerId::random()), 1);
     assert_eq!(named_to(provider), 0);
 }
@@ -130,7 +180,10 @@ async fn a_provider_is_not_named_to_itself() {
 #[tokio::test]
 async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
     let provider = wire::peer(PeerId::random(), &[at(7)]);
-    let answers = [((MessageType::GetProviders, b"key".to_vec()), providers([provider]))];
+    let answers = [(
+        (MessageType::GetProviders, b"key".to_vec()),
+        providers([provider]),
+    )];
     let (server, mut unanswered) = server(answers.into()).await;
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.kad_server = false;
@@ -159,29 +212,49 @@ async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
     // A search ends with its caller, long before its time limit.
     drop(hanging);
     for mut stream in stuck {
-        assert!(!matches!(soon("the end", stream.read(&mut [0])).await, Ok(1..)));
+        assert!(!matches!(
+            soon("the end", stream.read(&mut [0])).await,
+            Ok(1..)
+        ));
     }
-    assert!(soon("a provider", dht.find_providers(b"key", 1).await.recv()).await.is_some());
+    assert!(
+        soon("a provider", dht.find_providers(b"key", 1).await.recv())
+            .await
+            .is_some()
+    );
 }
 
 /// The records of ipfs/gateway-conformance.
 #[test]
 fn published_records_are_judged_as_by_others() {
-    let Some(folder) = crate::base::vectors::published("ipns") else { return };
+    let Some(folder) = crate::base::vectors::published("ipns") else {
+        return;
+    };
     let mut judged = Vec::new();
-    for file in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    for file in std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         let name = file.file_name().unwrap().to_str().unwrap().to_owned();
-        let Some((id, about)) = name.strip_suffix(".ipns-record").and_then(|name| name.split_once('_')) else {
+        let Some((id, about)) = name
+            .strip_suffix(".ipns-record")
+            .and_then(|name| name.split_once('_'))
+        else {
             continue;
         };
         let cid = crate::base::cid::parse(id).unwrap();
         let key = [b"/ipns/", &cid.hash().to_bytes()[..]].concat();
         // Before they expire.
-        judged
-            .push((about.to_owned(), values::validate(&key, &std::fs::read(file).unwrap(), 1_700_000_000_000).is_ok()));
+        judged.push((
+            about.to_owned(),
+            values::validate(&key, &std::fs::read(file).unwrap(), 1_700_000_000_000).is_ok(),
+        ));
     }
     judged.sort();
-    let judged: Vec<_> = judged.iter().map(|(about, valid)| (about.as_str(), *valid)).collect();
+    let judged: Vec<_> = judged
+        .iter()
+        .map(|(about, valid)| (about.as_str(), *valid))
+        .collect();
     let expected = [
         ("v1", false),
         ("v1-v2", true),
@@ -196,19 +269,30 @@ fn published_records_are_judged_as_by_others() {
 #[tokio::test]
 async fn an_older_value_is_refused_and_costs_no_server_its_place() {
     let client = async || {
-        let options = NetOptions { kad_server: false, ..NetOptions::new(Keypair::generate_ed25519()) };
+        let options = NetOptions {
+            kad_server: false,
+            ..NetOptions::new(Keypair::generate_ed25519())
+        };
         Node::with(options, Arc::new(MemoryDhtStore::default())).await
     };
-    let (server, author, other, keypair) =
-        (Node::new().await, client().await, client().await, Keypair::generate_ed25519());
+    let (server, author, other, keypair) = (
+        Node::new().await,
+        client().await,
+        client().await,
+        Keypair::generate_ed25519(),
+    );
     let [(key, old), (_, new)] =
         [1, 2].map(|sequence| values::tests::record(&keypair, sequence, "2100-01-01T00:00:00Z"));
     for node in [&author, &other] {
         node.meet(&server).await;
     }
-    soon("put", author.net.dht().put_value(&key, new)).await.unwrap();
+    soon("put", author.net.dht().put_value(&key, new))
+        .await
+        .unwrap();
     for node in [&author, &other, &other, &other] {
-        let error = soon("put", node.net.dht().put_value(&key, old.clone())).await.unwrap_err();
+        let error = soon("put", node.net.dht().put_value(&key, old.clone()))
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains("newer record"), "{error}");
         assert_eq!(node.net.dht().routing_table_size(), 1);
     }

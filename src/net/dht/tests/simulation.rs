@@ -50,7 +50,11 @@ struct Link {
 }
 
 impl Remote for Link {
-    fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
+    fn exchange(
+        &self,
+        peer: PeerId,
+        messages: Vec<Message>,
+    ) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
             self.network.requests.fetch_add(1, Ordering::Relaxed);
             let Some(node) = self.network.node(&peer) else {
@@ -58,13 +62,18 @@ impl Remote for Link {
                 if !limit.is_zero() {
                     tokio::time::sleep(limit).await;
                 }
-                return Err(NetError::Timeout { what: "dialling a peer", limit });
+                return Err(NetError::Timeout {
+                    what: "dialling a peer",
+                    limit,
+                });
             };
             // As after an identify message.
             node.met(self.local);
             let mut last = None;
             for message in &messages {
-                last = node.answer(self.local, message).map_err(|_| NetError::Closed { peer })?;
+                last = node
+                    .answer(self.local, message)
+                    .map_err(|_| NetError::Closed { peer })?;
             }
             last.ok_or(NetError::Closed { peer })
         })
@@ -119,9 +128,21 @@ impl Network {
     fn add(self: &Arc<Self>, rng: &mut StdRng) -> Node {
         let digest: [u8; 32] = rng.random();
         let local = PeerId::from_bytes(&[&[0x12, 0x20][..], &digest].concat()).unwrap();
-        let records = Records::new(ProviderStore::new(local, 100_000), ValueStore::new(Arc::default()));
+        let records = Records::new(
+            ProviderStore::new(local, 100_000),
+            ValueStore::new(Arc::default()),
+        );
         let address = "/ip4/127.0.0.1/tcp/4001".parse().unwrap();
-        let node = Arc::new(Kademlia::new(local, Link { local, address, network: self.clone() }, records, false));
+        let node = Arc::new(Kademlia::new(
+            local,
+            Link {
+                local,
+                address,
+                network: self.clone(),
+            },
+            records,
+            false,
+        ));
         self.nodes.write().unwrap().insert(local, node.clone());
         node
     }
@@ -129,20 +150,30 @@ impl Network {
     /// A network in which each node knows up to [`K`] others in every bucket, as after some hours.
     fn settled(size: usize, rng: &mut StdRng) -> Arc<Network> {
         let network = Arc::new(Network::default());
-        let mut order: Vec<(KadId, PeerId)> =
-            (0..size).map(|_| network.add(rng).local).map(|peer| (kad_id(&peer.to_bytes()), peer)).collect();
+        let mut order: Vec<(KadId, PeerId)> = (0..size)
+            .map(|_| network.add(rng).local)
+            .map(|peer| (kad_id(&peer.to_bytes()), peer))
+            .collect();
         order.sort_unstable();
         for (position, peer) in &order {
             let node = network.node(peer).unwrap();
             for bit in 0..255 {
                 // All whose position shares exactly `bit` bits.
                 let other = flipped(position, bit);
-                let from = order.partition_point(|(at, _)| *at < other && common_bits(at, &other) <= bit);
+                let from =
+                    order.partition_point(|(at, _)| *at < other && common_bits(at, &other) <= bit);
                 let bucket = &order[from..];
-                let bucket = &bucket[..bucket.partition_point(|(at, _)| common_bits(at, &other) > bit)];
-                bucket.sample(rng, K).for_each(|(_, known)| node.met(*known));
+                let bucket =
+                    &bucket[..bucket.partition_point(|(at, _)| common_bits(at, &other) > bit)];
+                bucket
+                    .sample(rng, K)
+                    .for_each(|(_, known)| node.met(*known));
                 let neighbours = [from.checked_sub(1), Some(from)].into_iter().flatten();
-                if bucket.is_empty() && neighbours.filter_map(|at| order.get(at)).all(|(_, near)| near == peer) {
+                if bucket.is_empty()
+                    && neighbours
+                        .filter_map(|at| order.get(at))
+                        .all(|(_, near)| near == peer)
+                {
                     break;
                 }
             }
@@ -176,12 +207,22 @@ async fn finds(node: &Node, key: &[u8], provider: PeerId) -> bool {
 /// Announces keys; returns how many servers have stored each.
 pub(super) async fn provide<R: Remote>(node: &Kademlia<R>, keys: &[Vec<u8>]) -> Vec<usize> {
     let stored = RwLock::new(vec![None; keys.len()]);
-    node.provide(keys, &|at, servers| assert_eq!(stored.write().unwrap()[at].replace(servers), None)).await;
-    stored.into_inner().unwrap().into_iter().map(Option::unwrap).collect()
+    node.provide(keys, &|at, servers| {
+        assert_eq!(stored.write().unwrap()[at].replace(servers), None)
+    })
+    .await;
+    stored
+        .into_inner()
+        .unwrap()
+        .into_iter()
+        .map(Option::unwrap)
+        .collect()
 }
 
 pub(super) fn keys(count: usize, rng: &mut StdRng) -> Vec<Vec<u8>> {
-    (0..count).map(|_| [&[0x12, 0x20][..], &rng.random::<[u8; 32]>()].concat()).collect()
+    (0..count)
+        .map(|_| [&[0x12, 0x20][..], &rng.random::<[u8; 32]>()].concat())
+        .collect()
 }
 
 async fn every_key_is_found(size: usize) {
@@ -193,16 +234,26 @@ async fn every_key_is_found(size: usize) {
     for key in &one {
         provider.records.providers().add_own(key, time::unix_ms());
         assert!(
-            provide(&provider, std::slice::from_ref(key)).await[0] >= K.min(size.saturating_sub(1) * 8 / 10),
+            provide(&provider, std::slice::from_ref(key)).await[0]
+                >= K.min(size.saturating_sub(1) * 8 / 10),
             "of {size}"
         );
     }
-    many.iter().for_each(|key| provider.records.providers().add_own(key, time::unix_ms()));
+    many.iter()
+        .for_each(|key| provider.records.providers().add_own(key, time::unix_ms()));
     let stored = provide(&provider, &many).await;
-    assert!(stored.iter().all(|servers| *servers >= K.min(size.saturating_sub(1) * 8 / 10)), "{stored:?} of {size}");
+    assert!(
+        stored
+            .iter()
+            .all(|servers| *servers >= K.min(size.saturating_sub(1) * 8 / 10)),
+        "{stored:?} of {size}"
+    );
     network.churn(0.2, &provider.local, rng).await;
     for key in one.iter().chain(&many) {
-        assert!(finds(&network.any(rng), key, provider.local).await, "in a network of {size}");
+        assert!(
+            finds(&network.any(rng), key, provider.local).await,
+            "in a network of {size}"
+        );
     }
 }
 
@@ -210,9 +261,17 @@ async fn every_key_is_found(size: usize) {
 async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
     let rng = &mut StdRng::seed_from_u64(1);
     let (here, there) = (Network::settled(60, rng), Network::settled(60, rng));
-    let (provider, reader, hub) = (here.any(rng), there.any(rng), Arc::new(Network::default()).add(rng));
+    let (provider, reader, hub) = (
+        here.any(rng),
+        there.any(rng),
+        Arc::new(Network::default()).add(rng),
+    );
     for network in [&here, &there] {
-        network.nodes.write().unwrap().insert(hub.local, hub.clone());
+        network
+            .nodes
+            .write()
+            .unwrap()
+            .insert(hub.local, hub.clone());
         network.hubs.write().unwrap().push(hub.local);
     }
     let (one, many) = (keys(5, rng), keys(20, rng));
@@ -231,7 +290,11 @@ async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_a
         let rng = &mut StdRng::seed_from_u64(1);
         let (network, key) = (Network::settled(size, rng), keys(1, rng).remove(0));
         let (provider, peers) = (network.any(rng), network.peers());
-        network.nodes.write().unwrap().retain(|peer, _| peers[..6].contains(peer));
+        network
+            .nodes
+            .write()
+            .unwrap()
+            .retain(|peer, _| peers[..6].contains(peer));
         let mut region = provider.region(&key).await;
         provider.widen(&mut region).await;
         assert_eq!(region.bits == 0, is_whole);
@@ -299,7 +362,12 @@ async fn many_keys_share_their_lookups() {
     provide(&provider, &keys(1, rng)).await;
     let one = requests();
     let count = std::env::var("KEYS").map_or(2_000, |count| count.parse().unwrap());
-    assert!(provide(&provider, &keys(count, rng)).await.iter().all(|servers| *servers == K));
+    assert!(
+        provide(&provider, &keys(count, rng))
+            .await
+            .iter()
+            .all(|servers| *servers == K)
+    );
     let together = requests();
     println!("{together} requests for {count} keys, {one} for one key");
     assert!(together * 100 < one * count * 3);
@@ -308,21 +376,46 @@ async fn many_keys_share_their_lookups() {
 #[tokio::test]
 async fn the_newest_value_is_found_and_spread() {
     let rng = &mut StdRng::seed_from_u64(2);
-    let (network, keypair) = (Network::settled(100, rng), Keypair::ed25519_from_bytes([2; 32]).unwrap());
-    let ((key, first), (_, second)) =
-        (record(&keypair, 1, "2100-01-01T00:00:00Z"), record(&keypair, 2, "2100-01-01T00:00:00Z"));
+    let (network, keypair) = (
+        Network::settled(100, rng),
+        Keypair::ed25519_from_bytes([2; 32]).unwrap(),
+    );
+    let ((key, first), (_, second)) = (
+        record(&keypair, 1, "2100-01-01T00:00:00Z"),
+        record(&keypair, 2, "2100-01-01T00:00:00Z"),
+    );
     assert_eq!(network.any(rng).get_value(&key).await.0, None);
-    assert_eq!(network.any(rng).put_value(&key, &first.clone().into()).await, K);
+    assert_eq!(
+        network
+            .any(rng)
+            .put_value(&key, &first.clone().into())
+            .await,
+        K
+    );
     // A node that knows few others has stored the newer one at a few of the closest only.
     let closest = network.any(rng).closest(&key).await;
     for server in &closest[..3] {
-        network.node(server).unwrap().records.values().put(&key, &second.clone().into(), time::unix_ms()).unwrap();
+        network
+            .node(server)
+            .unwrap()
+            .records
+            .values()
+            .put(&key, &second.clone().into(), time::unix_ms())
+            .unwrap();
     }
     let found = network.any(rng).get_value(&key).await.0.unwrap();
     assert_eq!((found.0.0, &found.1[..]), (2, &second[..]));
     // Two lookups may differ in the last of the closest.
     let newest = Some(second.into());
-    let has = |server: &PeerId| network.node(server).unwrap().records.values().get(&key, time::unix_ms()) == newest;
+    let has = |server: &PeerId| {
+        network
+            .node(server)
+            .unwrap()
+            .records
+            .values()
+            .get(&key, time::unix_ms())
+            == newest
+    };
     let spread = closest.iter().filter(|server| has(server)).count();
     assert!(spread >= K - 2, "{spread} of {K}");
 }

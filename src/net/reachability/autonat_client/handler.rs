@@ -32,7 +32,12 @@ pub(in crate::net) struct Handler<H> {
 
 impl<H> Handler<H> {
     pub(super) fn new(inner: H, is_relayed: bool) -> Self {
-        Handler { inner, is_server: false, is_relayed, reports: Vec::new() }
+        Handler {
+            inner,
+            is_server: false,
+            is_relayed,
+            reports: Vec::new(),
+        }
     }
 }
 
@@ -51,7 +56,8 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<ConnectionHandlerEvent<H::OutboundProtocol, H::OutboundOpenInfo, H::ToBehaviour>> {
+    ) -> Poll<ConnectionHandlerEvent<H::OutboundProtocol, H::OutboundOpenInfo, H::ToBehaviour>>
+    {
         match self.reports.pop() {
             Some(report) => Poll::Ready(ConnectionHandlerEvent::ReportRemoteProtocols(report)),
             None => self.inner.poll(cx),
@@ -63,7 +69,10 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
         match command {
             HandlerCommand::Inner(event) => self.inner.on_behaviour_event(event),
             HandlerCommand::RepeatSupport if self.is_server => {
-                self.reports = vec![ProtocolSupport::Added(protocols()), ProtocolSupport::Removed(protocols())];
+                self.reports = vec![
+                    ProtocolSupport::Added(protocols()),
+                    ProtocolSupport::Removed(protocols()),
+                ];
             }
             HandlerCommand::RepeatSupport => {}
         }
@@ -71,13 +80,23 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
 
     fn on_connection_event(
         &mut self,
-        event: ConnectionEvent<'_, H::InboundProtocol, H::OutboundProtocol, H::InboundOpenInfo, H::OutboundOpenInfo>,
+        event: ConnectionEvent<
+            '_,
+            H::InboundProtocol,
+            H::OutboundProtocol,
+            H::InboundOpenInfo,
+            H::OutboundOpenInfo,
+        >,
     ) {
         if let ConnectionEvent::RemoteProtocolsChange(change) = &event {
             match change.clone() {
                 _ if self.is_relayed => return,
-                ProtocolsChange::Added(mut added) => self.is_server |= added.any(|name| *name == DIAL_REQUEST),
-                ProtocolsChange::Removed(mut removed) => self.is_server &= !removed.any(|name| *name == DIAL_REQUEST),
+                ProtocolsChange::Added(mut added) => {
+                    self.is_server |= added.any(|name| *name == DIAL_REQUEST)
+                }
+                ProtocolsChange::Removed(mut removed) => {
+                    self.is_server &= !removed.any(|name| *name == DIAL_REQUEST)
+                }
             }
         }
         self.inner.on_connection_event(event);

@@ -14,8 +14,8 @@ use libp2p::{
     autonat::v2::client,
     core::{ConnectedPoint, Endpoint, transport::PortUse},
     swarm::{
-        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
-        THandlerOutEvent, ToSwarm,
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
+        THandlerInEvent, THandlerOutEvent, ToSwarm,
         behaviour::{ConnectionEstablished, NewExternalAddrCandidate},
     },
 };
@@ -43,42 +43,72 @@ pub(in crate::net) struct Behaviour {
 }
 
 fn new_client() -> client::Behaviour {
-    client::Behaviour::new(rand::make_rng(), client::Config::default().with_probe_interval(PROBE_INTERVAL))
+    client::Behaviour::new(
+        rand::make_rng(),
+        client::Config::default().with_probe_interval(PROBE_INTERVAL),
+    )
 }
 
 impl Default for Behaviour {
     fn default() -> Self {
         let (connections, dial_backs, events) = Default::default();
-        Behaviour { inner: new_client(), rounds: Rounds::new(time::since_boot()), connections, dial_backs, events }
+        Behaviour {
+            inner: new_client(),
+            rounds: Rounds::new(time::since_boot()),
+            connections,
+            dial_backs,
+            events,
+        }
     }
 }
 
 impl Behaviour {
     /// Begins a round if one is due at this time since boot. The swarm has to be polled afterwards.
     pub(in crate::net) fn tick(&mut self, now: Duration) {
-        let Some(Round { tested, expired }) = self.rounds.begin(now) else { return };
+        let Some(Round { tested, expired }) = self.rounds.begin(now) else {
+            return;
+        };
         for address in expired {
             tracing::info!(%address, "others no longer reach this node at an address");
             self.events.push_back(ToSwarm::ExternalAddrExpired(address));
         }
         self.inner = new_client();
         for addr in &tested {
-            self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
+            self.inner
+                .on_swarm_event(FromSwarm::NewExternalAddrCandidate(
+                    NewExternalAddrCandidate { addr },
+                ));
         }
         for (&connection_id, &(peer_id, ref endpoint)) in &self.connections {
-            let established =
-                ConnectionEstablished { peer_id, connection_id, endpoint, failed_addresses: &[], other_established: 0 };
-            self.inner.on_swarm_event(FromSwarm::ConnectionEstablished(established));
+            let established = ConnectionEstablished {
+                peer_id,
+                connection_id,
+                endpoint,
+                failed_addresses: &[],
+                other_established: 0,
+            };
+            self.inner
+                .on_swarm_event(FromSwarm::ConnectionEstablished(established));
             if endpoint.is_dialer() {
-                let (handler, event) = (NotifyHandler::One(connection_id), HandlerCommand::RepeatSupport);
-                self.events.push_back(ToSwarm::NotifyHandler { peer_id, handler, event });
+                let (handler, event) = (
+                    NotifyHandler::One(connection_id),
+                    HandlerCommand::RepeatSupport,
+                );
+                self.events.push_back(ToSwarm::NotifyHandler {
+                    peer_id,
+                    handler,
+                    event,
+                });
             }
         }
     }
 
     /// The connections that servers have opened for tests which have ended by now, each once.
     pub(in crate::net) fn ended_dial_backs(&mut self, now: Duration) -> Vec<ConnectionId> {
-        self.dial_backs.extract_if(|_, at| now >= *at + DIAL_BACK_TIME).map(|(id, _)| id).collect()
+        self.dial_backs
+            .extract_if(|_, at| now >= *at + DIAL_BACK_TIME)
+            .map(|(id, _)| id)
+            .collect()
     }
 }
 
@@ -93,7 +123,9 @@ impl NetworkBehaviour for Behaviour {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        let inner = self.inner.handle_established_inbound_connection(id, peer, local, remote)?;
+        let inner = self
+            .inner
+            .handle_established_inbound_connection(id, peer, local, remote)?;
         Ok(Handler::new(inner, address::is_relayed(local)))
     }
 
@@ -105,7 +137,9 @@ impl NetworkBehaviour for Behaviour {
         role: Endpoint,
         port_use: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        let inner = self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)?;
+        let inner = self
+            .inner
+            .handle_established_outbound_connection(id, peer, remote, role, port_use)?;
         Ok(Handler::new(inner, address::is_relayed(remote)))
     }
 
@@ -115,12 +149,21 @@ impl NetworkBehaviour for Behaviour {
             FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }) => {
                 let addr = &bare(addr);
                 if self.rounds.observed(addr, time::since_boot()) {
-                    self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
+                    self.inner
+                        .on_swarm_event(FromSwarm::NewExternalAddrCandidate(
+                            NewExternalAddrCandidate { addr },
+                        ));
                 }
                 return;
             }
-            FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, connection_id, endpoint, .. }) => {
-                self.connections.insert(connection_id, (peer_id, endpoint.clone()));
+            FromSwarm::ConnectionEstablished(ConnectionEstablished {
+                peer_id,
+                connection_id,
+                endpoint,
+                ..
+            }) => {
+                self.connections
+                    .insert(connection_id, (peer_id, endpoint.clone()));
             }
             FromSwarm::ConnectionClosed(closed) => {
                 self.connections.remove(&closed.connection_id);
@@ -136,7 +179,12 @@ impl NetworkBehaviour for Behaviour {
         self.inner.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+    fn on_connection_handler_event(
+        &mut self,
+        peer: PeerId,
+        id: ConnectionId,
+        event: THandlerOutEvent<Self>,
+    ) {
         // The handler of an inbound connection reports nothing but the nonce of a test.
         if event.is_right() {
             self.dial_backs.insert(id, time::since_boot());
@@ -144,14 +192,23 @@ impl NetworkBehaviour for Behaviour {
         self.inner.on_connection_handler_event(peer, id, event);
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
         if let Some(event) = self.events.pop_front() {
             return Poll::Ready(event);
         }
         let event = ready!(self.inner.poll(cx));
         match &event {
-            ToSwarm::ExternalAddrConfirmed(address) => self.rounds.passed(address, time::since_boot()),
-            ToSwarm::GenerateEvent(client::Event { tested_addr, result: Err(_), .. }) => {
+            ToSwarm::ExternalAddrConfirmed(address) => {
+                self.rounds.passed(address, time::since_boot())
+            }
+            ToSwarm::GenerateEvent(client::Event {
+                tested_addr,
+                result: Err(_),
+                ..
+            }) => {
                 self.rounds.failed(tested_addr, time::since_boot());
             }
             _ => {}

@@ -11,7 +11,10 @@ use lru::LruCache;
 use crate::base::{Multiaddr, backoff::Backoff};
 
 /// The pauses between rounds, from the last change on. The shortest is longer than a test.
-const PAUSES: Backoff = Backoff { base: Duration::from_secs(20), max: Duration::from_secs(900) };
+const PAUSES: Backoff = Backoff {
+    base: Duration::from_secs(20),
+    max: Duration::from_secs(900),
+};
 /// A confirmed address expires after so many rounds in a row that it has not passed, since a server may be at fault.
 const MAX_FAILURES: u32 = 3;
 /// The most observed addresses that are remembered, and for how long. Peers and routers repeat theirs sooner.
@@ -42,8 +45,16 @@ pub(super) struct Rounds {
 
 impl Rounds {
     pub(super) fn new(now: Duration) -> Self {
-        let ((confirmed, has_result, given), observed) = (Default::default(), LruCache::new(MAX_OBSERVED));
-        Rounds { next: now + PAUSES.base, unchanged: 1, observed, confirmed, has_result, given }
+        let ((confirmed, has_result, given), observed) =
+            (Default::default(), LruCache::new(MAX_OBSERVED));
+        Rounds {
+            next: now + PAUSES.base,
+            unchanged: 1,
+            observed,
+            confirmed,
+            has_result,
+            given,
+        }
     }
 
     /// Ends a round and begins the next, if that is due.
@@ -60,13 +71,23 @@ impl Rounds {
                 self.changed(now);
             }
         }
-        let expired = self.confirmed.extract_if(.., |_, rounds| *rounds > MAX_FAILURES);
+        let expired = self
+            .confirmed
+            .extract_if(.., |_, rounds| *rounds > MAX_FAILURES);
         let expired: Vec<Multiaddr> = expired.map(|(address, _)| address).collect();
         for address in &expired {
             self.observed.put(address.clone(), now);
         }
-        let recent = self.observed.iter().filter(|(_, at)| now.saturating_sub(**at) < OBSERVED_FOR);
-        let tested = self.confirmed.keys().chain(recent.map(|(address, _)| address)).cloned().collect();
+        let recent = self
+            .observed
+            .iter()
+            .filter(|(_, at)| now.saturating_sub(**at) < OBSERVED_FOR);
+        let tested = self
+            .confirmed
+            .keys()
+            .chain(recent.map(|(address, _)| address))
+            .cloned()
+            .collect();
         Some(Round { tested, expired })
     }
 
@@ -129,7 +150,9 @@ mod tests {
     /// The seconds at which rounds begin, with these rounds; `test` gives the results of each.
     fn run(rounds: &mut Rounds, mut test: impl FnMut(&mut Rounds, Duration)) -> Vec<(u64, Round)> {
         let mut begin = |now| rounds.begin(now).inspect(|_| test(rounds, now));
-        (0..10_000).filter_map(|second| Some((second, begin(Duration::from_secs(second))?))).collect()
+        (0..10_000)
+            .filter_map(|second| Some((second, begin(Duration::from_secs(second))?)))
+            .collect()
     }
 
     fn confirmed() -> Rounds {
@@ -140,7 +163,10 @@ mod tests {
     }
 
     fn expiries(rounds: Vec<(u64, Round)>) -> Vec<(u64, Multiaddr)> {
-        rounds.into_iter().filter_map(|(second, mut round)| Some((second, round.expired.pop()?))).collect()
+        rounds
+            .into_iter()
+            .filter_map(|(second, mut round)| Some((second, round.expired.pop()?)))
+            .collect()
     }
 
     #[test]
@@ -148,17 +174,31 @@ mod tests {
         let mut rounds = Rounds::new(ZERO);
         assert!(rounds.observed(&address(1), ZERO));
         let all = run(&mut rounds, |rounds, now| rounds.failed(&address(1), now));
-        let tested = all.into_iter().filter(|(_, round)| round.tested == [address(1)]).map(|(second, _)| second);
-        assert_eq!(tested.collect::<Vec<_>>(), [20, 60, 140, 300, 620, 1260, 2160, 3060]);
+        let tested = all
+            .into_iter()
+            .filter(|(_, round)| round.tested == [address(1)])
+            .map(|(second, _)| second);
+        assert_eq!(
+            tested.collect::<Vec<_>>(),
+            [20, 60, 140, 300, 620, 1260, 2160, 3060]
+        );
     }
 
     #[test]
     fn a_confirmed_address_expires_after_three_rounds_in_which_servers_have_not_reached_it() {
-        let failing = run(&mut confirmed(), |rounds, now| rounds.failed(&address(1), now));
+        let failing = run(&mut confirmed(), |rounds, now| {
+            rounds.failed(&address(1), now)
+        });
         assert_eq!(expiries(failing), [(80, address(1))]);
-        let timing_out = run(&mut confirmed(), |rounds, now| rounds.failed(&address(2), now));
+        let timing_out = run(&mut confirmed(), |rounds, now| {
+            rounds.failed(&address(2), now)
+        });
         assert_eq!(expiries(timing_out), [(100, address(1))]);
-        assert_eq!(expiries(run(&mut confirmed(), |_, _| ())), [], "no server answers");
+        assert_eq!(
+            expiries(run(&mut confirmed(), |_, _| ())),
+            [],
+            "no server answers"
+        );
         let mut results = [false, false, true].into_iter().cycle();
         let flaky = run(&mut confirmed(), |rounds, now| match results.next() {
             Some(true) => rounds.passed(&address(1), now),
@@ -174,6 +214,9 @@ mod tests {
         assert!(!rounds.observed(&address(1), ZERO));
         rounds.passed(&address(1), ZERO);
         let all = run(&mut rounds, |rounds, now| rounds.failed(&address(1), now));
-        assert!(all.iter().all(|(_, round)| round.tested.is_empty() && round.expired.is_empty()));
+        assert!(
+            all.iter()
+                .all(|(_, round)| round.tested.is_empty() && round.expired.is_empty())
+        );
     }
 }

@@ -47,11 +47,23 @@ pub(super) struct DialBack {
 }
 
 impl DialBack {
-    pub(super) fn new(connectivity: &Connectivity, book: Arc<AddressBook>) -> Result<Self, NetError> {
+    pub(super) fn new(
+        connectivity: &Connectivity,
+        book: Arc<AddressBook>,
+    ) -> Result<Self, NetError> {
         let options = NetOptions::new(Keypair::generate_ed25519());
-        let (transport, _) =
-            transport::build(&options, connectivity, book.clone(), Default::default(), &Default::default())?;
-        Ok(DialBack { transport: Mutex::new(transport), book, has_swarm_key: connectivity.swarm_key.is_some() })
+        let (transport, _) = transport::build(
+            &options,
+            connectivity,
+            book.clone(),
+            Default::default(),
+            &Default::default(),
+        )?;
+        Ok(DialBack {
+            transport: Mutex::new(transport),
+            book,
+            has_swarm_key: connectivity.swarm_key.is_some(),
+        })
     }
 }
 
@@ -63,15 +75,23 @@ pub(super) fn is_testable(address: &Multiaddr, has_swarm_key: bool) -> bool {
         [Ip4(_) | Ip6(_), Tcp(1..), Ws(_)] | [Ip4(_) | Ip6(_), Udp(1..), QuicV1] => !has_swarm_key,
         _ => false,
     };
-    let is_host = |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
+    let is_host =
+        |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
     has_transport && address::is_public(address) && address::ip(address).is_some_and(is_host)
 }
 
 /// Whether this machine has a route to another one, for IPv6 from a public address. No packet is sent.
 fn has_route(to: IpAddr) -> bool {
-    let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let from = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((to, 1)).and_then(|()| socket.local_addr()));
-    from.is_ok_and(|from| from.ip() != to && (to.is_ipv4() || address::is_public(&from.ip().into())))
+    let any: IpAddr = if to.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let from = UdpSocket::bind((any, 0))
+        .and_then(|socket| socket.connect((to, 1)).and_then(|()| socket.local_addr()));
+    from.is_ok_and(|from| {
+        from.ip() != to && (to.is_ipv4() || address::is_public(&from.ip().into()))
+    })
 }
 
 impl Prober for DialBack {
@@ -83,20 +103,36 @@ impl Prober for DialBack {
 
     fn dial(&self, peer: PeerId, address: Multiaddr, nonce: Option<u64>) -> BoxFuture<'_, Outcome> {
         // A router would let the listen port in, because the client has sent to it.
-        let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
-        let dial = self.transport.lock().unwrap_or_else(PoisonError::into_inner).dial(address, options);
+        let options = DialOpts {
+            role: Endpoint::Dialer,
+            port_use: PortUse::New,
+        };
+        let dial = self
+            .transport
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .dial(address, options);
         Box::pin(async move {
-            let Ok(dial) = dial else { return Outcome::Unreachable };
+            let Ok(dial) = dial else {
+                return Outcome::Unreachable;
+            };
             let mut muxer = match timeout(DIAL_TIMEOUT, dial).await {
                 Ok(Ok((reached, muxer))) if reached == peer => muxer,
                 _ => return Outcome::Unreachable,
             };
             let delivered = match nonce {
-                Some(nonce) => matches!(timeout(NONCE_TIMEOUT, deliver(&mut muxer, nonce)).await, Ok(Ok(()))),
+                Some(nonce) => matches!(
+                    timeout(NONCE_TIMEOUT, deliver(&mut muxer, nonce)).await,
+                    Ok(Ok(()))
+                ),
                 None => true,
             };
             let _ = timeout(CLOSE_TIMEOUT, muxer.close()).await;
-            if delivered { Outcome::Reached } else { Outcome::NonceNotDelivered }
+            if delivered {
+                Outcome::Reached
+            } else {
+                Outcome::NonceNotDelivered
+            }
         })
     }
 }
@@ -110,9 +146,19 @@ async fn deliver(muxer: &mut StreamMuxerBox, nonce: u64) -> io::Result<()> {
         // The client confirms the protocol, and answers when it has the nonce. go-libp2p then resets the stream, which may
         // discard both; the client knows by itself whether the nonce has come.
         let mut received = Vec::new();
-        let _ = stream.take(proposal.len() as u64 + 1).read_to_end(&mut received).await;
-        let is_refused = received.iter().zip(&proposal).any(|(received, proposed)| received != proposed);
-        if is_refused { Err(io::ErrorKind::Unsupported.into()) } else { Ok(()) }
+        let _ = stream
+            .take(proposal.len() as u64 + 1)
+            .read_to_end(&mut received)
+            .await;
+        let is_refused = received
+            .iter()
+            .zip(&proposal)
+            .any(|(received, proposed)| received != proposed);
+        if is_refused {
+            Err(io::ErrorKind::Unsupported.into())
+        } else {
+            Ok(())
+        }
     };
     let run_connection = async { while poll_fn(|cx| muxer.poll_unpin(cx)).await.is_ok() {} };
     crate::base::alongside(send, Some(run_connection)).await

@@ -31,7 +31,12 @@ const MAX_REFUSALS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Serves until `tasks` stop.
-pub(in crate::net) fn start(streams: &Streams, connectivity: Connectivity, book: Arc<AddressBook>, tasks: &Tasks) {
+pub(in crate::net) fn start(
+    streams: &Streams,
+    connectivity: Connectivity,
+    book: Arc<AddressBook>,
+    tasks: &Tasks,
+) {
     let inbound = streams.accept_on(&[v2::PROTOCOL, v1::PROTOCOL], None, MAX_TESTS);
     tasks.spawn("autonat server", async move {
         match DialBack::new(&connectivity, book) {
@@ -68,7 +73,15 @@ async fn serve(mut inbound: mpsc::Receiver<Inbound>, prober: &DialBack) {
     }
 }
 
-async fn answer(Inbound { peer, protocol, mut stream }: Inbound, ip: Option<IpAddr>, prober: &DialBack) {
+async fn answer(
+    Inbound {
+        peer,
+        protocol,
+        mut stream,
+    }: Inbound,
+    ip: Option<IpAddr>,
+    prober: &DialBack,
+) {
     let answered = async {
         match protocol {
             v1::PROTOCOL => requests::answer_v1(&mut stream, Client { peer, ip }, prober).await?,

@@ -3,7 +3,9 @@
 
 use std::{io, net::IpAddr};
 
-use futures::{AsyncRead, AsyncWrite, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    AsyncRead, AsyncWrite, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered,
+};
 
 use super::wire::{self, v1, v2};
 use crate::{
@@ -43,8 +45,13 @@ pub(super) struct Client {
 
 /// The valid addresses with their indexes.
 fn addresses(encoded: Vec<Vec<u8>>) -> Vec<(u32, Multiaddr)> {
-    let decode = |(at, bytes): (u32, Vec<u8>)| Some((at, address::split(&bytes.try_into().ok()?).0));
-    (0..).zip(encoded).take(MAX_ADDRESSES).filter_map(decode).collect()
+    let decode =
+        |(at, bytes): (u32, Vec<u8>)| Some((at, address::split(&bytes.try_into().ok()?).0));
+    (0..)
+        .zip(encoded)
+        .take(MAX_ADDRESSES)
+        .filter_map(decode)
+        .collect()
 }
 
 /// Version 2: tests the first address that this node can dial.
@@ -53,11 +60,24 @@ pub(super) async fn answer_v2(
     client: Client,
     prober: &dyn Prober,
 ) -> io::Result<()> {
-    let request = wire::read::<v2::Message>(io).await?.request.ok_or(io::ErrorKind::InvalidData)?;
-    let chosen = client.ip.map(|_| addresses(request.addrs).into_iter().find(|(_, address)| prober.can_dial(address)));
+    let request = wire::read::<v2::Message>(io)
+        .await?
+        .request
+        .ok_or(io::ErrorKind::InvalidData)?;
+    let chosen = client.ip.map(|_| {
+        addresses(request.addrs)
+            .into_iter()
+            .find(|(_, address)| prober.can_dial(address))
+    });
     let response = match chosen {
-        None => v2::DialResponse { status: v2::E_REQUEST_REJECTED, ..Default::default() },
-        Some(None) => v2::DialResponse { status: v2::E_DIAL_REFUSED, ..Default::default() },
+        None => v2::DialResponse {
+            status: v2::E_REQUEST_REJECTED,
+            ..Default::default()
+        },
+        Some(None) => v2::DialResponse {
+            status: v2::E_DIAL_REFUSED,
+            ..Default::default()
+        },
         Some(Some((addr_idx, address))) => {
             if address::ip(&address) != client.ip {
                 receive_dial_data(io, addr_idx).await?;
@@ -67,18 +87,45 @@ pub(super) async fn answer_v2(
                 Outcome::Unreachable => v2::E_DIAL_ERROR,
                 Outcome::NonceNotDelivered => v2::E_DIAL_BACK_ERROR,
             };
-            v2::DialResponse { status: v2::OK, addr_idx, dial_status }
+            v2::DialResponse {
+                status: v2::OK,
+                addr_idx,
+                dial_status,
+            }
         }
     };
-    wire::write(io, &v2::Message { response: Some(response), ..Default::default() }).await
+    wire::write(
+        io,
+        &v2::Message {
+            response: Some(response),
+            ..Default::default()
+        },
+    )
+    .await
 }
 
-async fn receive_dial_data(io: &mut (impl AsyncRead + AsyncWrite + Unpin), addr_idx: u32) -> io::Result<()> {
-    let data_request = Some(v2::DialDataRequest { addr_idx, num_bytes: DIAL_DATA_BYTES as u64 });
-    wire::write(io, &v2::Message { data_request, ..Default::default() }).await?;
+async fn receive_dial_data(
+    io: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    addr_idx: u32,
+) -> io::Result<()> {
+    let data_request = Some(v2::DialDataRequest {
+        addr_idx,
+        num_bytes: DIAL_DATA_BYTES as u64,
+    });
+    wire::write(
+        io,
+        &v2::Message {
+            data_request,
+            ..Default::default()
+        },
+    )
+    .await?;
     let mut received = 0;
     while received < DIAL_DATA_BYTES {
-        let part = wire::read::<v2::Message>(io).await?.data_response.filter(|part| !part.data.is_empty());
+        let part = wire::read::<v2::Message>(io)
+            .await?
+            .data_response
+            .filter(|part| !part.data.is_empty());
         received += part.ok_or(io::ErrorKind::InvalidData)?.data.len();
     }
     Ok(())
@@ -90,23 +137,54 @@ pub(super) async fn answer_v1(
     client: Client,
     prober: &dyn Prober,
 ) -> io::Result<()> {
-    let named = wire::read::<v1::Message>(io).await?.dial.and_then(|dial| dial.peer);
-    let (status, addr) = match (named.filter(|named| named.id == client.peer.to_bytes()), client.ip) {
+    let named = wire::read::<v1::Message>(io)
+        .await?
+        .dial
+        .and_then(|dial| dial.peer);
+    let (status, addr) = match (
+        named.filter(|named| named.id == client.peer.to_bytes()),
+        client.ip,
+    ) {
         (None, _) => (v1::E_BAD_REQUEST, Vec::new()),
         (_, None) => (v1::E_DIAL_REFUSED, Vec::new()),
         (Some(named), Some(ip)) => dial_any(client.peer, ip, named.addrs, prober).await,
     };
-    let response = Some(v1::DialResponse { status: Some(status), addr });
-    wire::write(io, &v1::Message { kind: Some(v1::DIAL_RESPONSE), dial: None, response }).await
+    let response = Some(v1::DialResponse {
+        status: Some(status),
+        addr,
+    });
+    wire::write(
+        io,
+        &v1::Message {
+            kind: Some(v1::DIAL_RESPONSE),
+            dial: None,
+            response,
+        },
+    )
+    .await
 }
 
-async fn dial_any(peer: PeerId, ip: IpAddr, encoded: Vec<Vec<u8>>, prober: &dyn Prober) -> (i32, Vec<u8>) {
-    let (mut named, mut chosen, mut dials) = (addresses(encoded), Vec::new(), FuturesUnordered::new());
+async fn dial_any(
+    peer: PeerId,
+    ip: IpAddr,
+    encoded: Vec<Vec<u8>>,
+    prober: &dyn Prober,
+) -> (i32, Vec<u8>) {
+    let (mut named, mut chosen, mut dials) =
+        (addresses(encoded), Vec::new(), FuturesUnordered::new());
     named.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
-    for address in named.iter().filter_map(|(_, address)| address.replace(0, |_| Some(ip.into()))) {
+    for address in named
+        .iter()
+        .filter_map(|(_, address)| address.replace(0, |_| Some(ip.into())))
+    {
         if chosen.len() < MAX_DIALS && !chosen.contains(&address) && prober.can_dial(&address) {
             chosen.push(address.clone());
-            dials.push(prober.dial(peer, address.clone(), None).map(move |outcome| (outcome, address)).boxed());
+            dials.push(
+                prober
+                    .dial(peer, address.clone(), None)
+                    .map(move |outcome| (outcome, address))
+                    .boxed(),
+            );
         }
     }
     while let Some((outcome, address)) = dials.next().await {
@@ -114,5 +192,12 @@ async fn dial_any(peer: PeerId, ip: IpAddr, encoded: Vec<Vec<u8>>, prober: &dyn 
             return (v1::OK, address.to_vec());
         }
     }
-    (if chosen.is_empty() { v1::E_DIAL_REFUSED } else { v1::E_DIAL_ERROR }, Vec::new())
+    (
+        if chosen.is_empty() {
+            v1::E_DIAL_REFUSED
+        } else {
+            v1::E_DIAL_ERROR
+        },
+        Vec::new(),
+    )
 }

@@ -9,17 +9,25 @@ use prost::Message;
 const MAX_BYTES: usize = 8192;
 
 pub(super) async fn read<M: Message + Default>(io: &mut (impl AsyncRead + Unpin)) -> io::Result<M> {
-    let len = unsigned_varint::aio::read_usize(&mut *io).await.map_err(io::Error::other)?;
+    let len = unsigned_varint::aio::read_usize(&mut *io)
+        .await
+        .map_err(io::Error::other)?;
     if len > MAX_BYTES {
-        return Err(io::Error::other(format!("a message of {len} bytes is over the limit of {MAX_BYTES}")));
+        return Err(io::Error::other(format!(
+            "a message of {len} bytes is over the limit of {MAX_BYTES}"
+        )));
     }
     let mut bytes = vec![0; len];
     io.read_exact(&mut bytes).await?;
     Ok(M::decode(&bytes[..])?)
 }
 
-pub(super) async fn write(io: &mut (impl AsyncWrite + Unpin), message: &impl Message) -> io::Result<()> {
-    io.write_all(&message.encode_length_delimited_to_vec()).await?;
+pub(super) async fn write(
+    io: &mut (impl AsyncWrite + Unpin),
+    message: &impl Message,
+) -> io::Result<()> {
+    io.write_all(&message.encode_length_delimited_to_vec())
+        .await?;
     io.flush().await
 }
 

@@ -5,7 +5,9 @@
 
 use std::{any::Any, sync::Arc, time::Instant};
 
-use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig, NewReno, NewRenoConfig};
+use quinn::congestion::{
+    Controller, ControllerFactory, Cubic, CubicConfig, NewReno, NewRenoConfig,
+};
 use quinn_proto::RttEstimator;
 
 /// 32 packets, as go-libp2p sends.
@@ -20,8 +22,12 @@ impl ControllerFactory for CubicOrRenoFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let (mut cubic, mut reno) = (CubicConfig::default(), NewRenoConfig::default());
         cubic.initial_window(INITIAL_WINDOW_BYTES);
-        reno.initial_window(INITIAL_WINDOW_BYTES).loss_reduction_factor(KEPT_AFTER_LOSS);
-        Box::new(CubicOrReno { cubic: Cubic::new(cubic.into(), now, mtu), reno: NewReno::new(reno.into(), now, mtu) })
+        reno.initial_window(INITIAL_WINDOW_BYTES)
+            .loss_reduction_factor(KEPT_AFTER_LOSS);
+        Box::new(CubicOrReno {
+            cubic: Cubic::new(cubic.into(), now, mtu),
+            reno: NewReno::new(reno.into(), now, mtu),
+        })
     }
 }
 
@@ -32,14 +38,29 @@ struct CubicOrReno {
 }
 
 impl Controller for CubicOrReno {
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        bytes: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
         self.cubic.on_ack(now, sent, bytes, app_limited, rtt);
         self.reno.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
-    fn on_congestion_event(&mut self, now: Instant, sent: Instant, persistent: bool, lost_bytes: u64) {
-        self.cubic.on_congestion_event(now, sent, persistent, lost_bytes);
-        self.reno.on_congestion_event(now, sent, persistent, lost_bytes);
+    fn on_congestion_event(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        persistent: bool,
+        lost_bytes: u64,
+    ) {
+        self.cubic
+            .on_congestion_event(now, sent, persistent, lost_bytes);
+        self.reno
+            .on_congestion_event(now, sent, persistent, lost_bytes);
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {

@@ -29,14 +29,22 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-fn start(mut config: EndpointConfig, server: Option<ServerConfig>, socket: UdpSocket) -> io::Result<Endpoint> {
+fn start(
+    mut config: EndpointConfig,
+    server: Option<ServerConfig>,
+    socket: UdpSocket,
+) -> io::Result<Endpoint> {
     config.supported_versions(vec![1]);
     Endpoint::new(config, server, socket, Arc::new(TokioRuntime))
 }
 
 /// An endpoint on a free port that accepts no connections.
 pub(super) fn dialling(ip: IpAddr) -> io::Result<Endpoint> {
-    start(EndpointConfig::default(), None, bind(SocketAddr::new(ip, 0))?)
+    start(
+        EndpointConfig::default(),
+        None,
+        bind(SocketAddr::new(ip, 0))?,
+    )
 }
 
 /// An endpoint that accepts connections, and its address.
@@ -50,7 +58,8 @@ pub(super) fn listening(
 ) -> io::Result<(Endpoint, SocketAddr)> {
     let socket = bind(address)?;
     let (own, mut config) = (socket.local_addr()?, EndpointConfig::default());
-    let secret = |purpose| keypair.derive_secret(format!("ipfs-kit quic {purpose} {own}").as_bytes());
+    let secret =
+        |purpose| keypair.derive_secret(format!("ipfs-kit quic {purpose} {own}").as_bytes());
     // RSA keys derive none.
     if let (Some(resets), Some(ids)) = (secret("resets"), secret("ids")) {
         let ids = u64::from_be_bytes(std::array::from_fn(|at| ids[at]));

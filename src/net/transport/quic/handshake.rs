@@ -68,24 +68,39 @@ impl Handshakes {
     /// A peer may have `max_streams` streams open on one connection.
     pub(in super::super) fn new(keypair: &Keypair, max_streams: usize) -> io::Result<Self> {
         let max_streams = u32::try_from(max_streams).unwrap_or(u32::MAX);
-        let client = QuicClientConfig::try_from(tls_client::config(keypair)?).map_err(io::Error::other)?;
+        let client =
+            QuicClientConfig::try_from(tls_client::config(keypair)?).map_err(io::Error::other)?;
         let mut server = tls::make_server_config(keypair).map_err(io::Error::other)?;
         server.send_tls13_tickets = 0;
         let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
         // Both settings share the key of retry tokens.
-        let (client, mut server) = (ClientConfig::new(Arc::new(client)), ServerConfig::with_crypto(Arc::new(server)));
+        let (client, mut server) = (
+            ClientConfig::new(Arc::new(client)),
+            ServerConfig::with_crypto(Arc::new(server)),
+        );
         // The swarm's filters and limits know a connection by its first address.
         server.migration(false).validation_token.sent(0);
         // The limit of handshakes that wait for the swarm; more packets are dropped.
-        server.max_incoming(1024).incoming_buffer_size_total(4 << 20);
+        server
+            .max_incoming(1024)
+            .incoming_buffer_size_total(4 << 20);
         let settings = |keep_alive_s| {
             let (mut client, mut server) = (client.clone(), server.clone());
             server.transport = transport(max_streams, keep_alive_s);
             client.transport_config(server.transport.clone());
-            Settings { client, server: server.into() }
+            Settings {
+                client,
+                server: server.into(),
+            }
         };
         let (open, inbound) = Default::default();
-        Ok(Handshakes(Arc::new(Shared { few: settings(5), many: settings(15), max_streams, open, inbound })))
+        Ok(Handshakes(Arc::new(Shared {
+            few: settings(5),
+            many: settings(15),
+            max_streams,
+            open,
+            inbound,
+        })))
     }
 
     pub(super) fn server(&self) -> ServerConfig {
@@ -93,14 +108,22 @@ impl Handshakes {
     }
 
     fn settings(&self) -> &Settings {
-        if Arc::strong_count(&self.0.open) <= FEW { &self.0.few } else { &self.0.many }
+        if Arc::strong_count(&self.0.open) <= FEW {
+            &self.0.few
+        } else {
+            &self.0.many
+        }
     }
 
     pub(super) fn dial(&self, endpoint: Endpoint, remote: SocketAddr) -> Handshake {
         let this = self.clone();
         Box::pin(async move {
             // With an address in the name's place no SNI is sent, as the specification demands.
-            let connecting = endpoint.connect_with(this.settings().client.clone(), remote, &remote.ip().to_string());
+            let connecting = endpoint.connect_with(
+                this.settings().client.clone(),
+                remote,
+                &remote.ip().to_string(),
+            );
             this.finish(connecting.map_err(io::Error::other)?).await
         })
     }
@@ -114,15 +137,23 @@ impl Handshakes {
         let (this, counted) = (self.clone(), self.0.inbound.clone());
         Some(Box::pin(async move {
             let _counted = counted;
-            this.finish(incoming.accept_with(this.settings().server.clone())?).await
+            this.finish(incoming.accept_with(this.settings().server.clone())?)
+                .await
         }))
     }
 
     async fn finish(&self, connecting: Connecting) -> io::Result<(PeerId, Muxer)> {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the QUIC handshake timed out");
-        let connection = tokio::time::timeout(TIMEOUT, connecting).await.map_err(timed_out)??;
-        let shown = connection.peer_identity().and_then(|shown| shown.downcast::<Vec<CertificateDer>>().ok());
+        let connection = tokio::time::timeout(TIMEOUT, connecting)
+            .await
+            .map_err(timed_out)??;
+        let shown = connection
+            .peer_identity()
+            .and_then(|shown| shown.downcast::<Vec<CertificateDer>>().ok());
         let peer = tls_client::peer(shown.as_deref().map(Vec::as_slice))?;
-        Ok((peer, Muxer::new(connection, self.0.max_streams, self.0.open.clone())))
+        Ok((
+            peer,
+            Muxer::new(connection, self.0.max_streams, self.0.open.clone()),
+        ))
     }
 }

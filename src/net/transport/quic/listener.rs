@@ -28,29 +28,56 @@ pub(super) fn events(
     handshakes: Handshakes,
 ) -> io::Result<Events> {
     let (accepting, closed) = oneshot::channel::<()>();
-    let inbound = stream::unfold((endpoint, accepting), |state| async { Some((state.0.accept().await?, state)) });
-    let inbound = inbound.filter_map(move |incoming| {
-        let (local_addr, send_back_addr) = (multiaddress(own), multiaddress(incoming.remote_address()));
-        let upgrade = handshakes.accept(incoming);
-        ready(upgrade.map(|upgrade| Event::Incoming { listener_id, upgrade, local_addr, send_back_addr }))
+    let inbound = stream::unfold((endpoint, accepting), |state| async {
+        Some((state.0.accept().await?, state))
     });
-    let end = stream::iter([Event::ListenerClosed { listener_id, reason: Ok(()) }]);
-    Ok(stream::select(addresses(listener_id, own)?.take_until(closed), inbound).chain(end).boxed())
+    let inbound = inbound.filter_map(move |incoming| {
+        let (local_addr, send_back_addr) =
+            (multiaddress(own), multiaddress(incoming.remote_address()));
+        let upgrade = handshakes.accept(incoming);
+        ready(upgrade.map(|upgrade| Event::Incoming {
+            listener_id,
+            upgrade,
+            local_addr,
+            send_back_addr,
+        }))
+    });
+    let end = stream::iter([Event::ListenerClosed {
+        listener_id,
+        reason: Ok(()),
+    }]);
+    Ok(
+        stream::select(addresses(listener_id, own)?.take_until(closed), inbound)
+            .chain(end)
+            .boxed(),
+    )
 }
 
 /// The listener's one address, or those of all interfaces as they come and go.
 fn addresses(listener_id: ListenerId, own: SocketAddr) -> io::Result<Events> {
     if !own.ip().is_unspecified() {
-        return Ok(stream::iter([Event::NewAddress { listener_id, listen_addr: multiaddress(own) }]).boxed());
+        return Ok(stream::iter([Event::NewAddress {
+            listener_id,
+            listen_addr: multiaddress(own),
+        }])
+        .boxed());
     }
     let at = move |ip| {
         let address = SocketAddr::new(ip, own.port());
         (address.is_ipv4() == own.is_ipv4()).then(|| multiaddress(address))
     };
     let event = move |change| match change {
-        Ok(IfEvent::Up(net)) => Some(Event::NewAddress { listener_id, listen_addr: at(net.addr())? }),
-        Ok(IfEvent::Down(net)) => Some(Event::AddressExpired { listener_id, listen_addr: at(net.addr())? }),
+        Ok(IfEvent::Up(net)) => Some(Event::NewAddress {
+            listener_id,
+            listen_addr: at(net.addr())?,
+        }),
+        Ok(IfEvent::Down(net)) => Some(Event::AddressExpired {
+            listener_id,
+            listen_addr: at(net.addr())?,
+        }),
         Err(error) => Some(Event::ListenerError { listener_id, error }),
     };
-    Ok(IfWatcher::new()?.filter_map(move |change| ready(event(change))).boxed())
+    Ok(IfWatcher::new()?
+        .filter_map(move |change| ready(event(change)))
+        .boxed())
 }

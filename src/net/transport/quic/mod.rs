@@ -61,18 +61,31 @@ impl Quic {
 
     /// The endpoint to dial from.
     fn endpoint(&mut self, remote: IpAddr, port: PortUse) -> io::Result<Endpoint> {
-        let any = if remote.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any = if remote.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         if port == PortUse::New {
             return endpoint::dialling(any);
         }
         let reaches = |own: IpAddr| {
-            own == any || (own.is_ipv4() == remote.is_ipv4() && own.is_loopback() == remote.is_loopback())
+            own == any
+                || (own.is_ipv4() == remote.is_ipv4() && own.is_loopback() == remote.is_loopback())
         };
-        let listening = self.listeners.iter().find(|(_, own, _)| reaches(own.ip())).map(|(.., endpoint)| endpoint);
+        let listening = self
+            .listeners
+            .iter()
+            .find(|(_, own, _)| reaches(own.ip()))
+            .map(|(.., endpoint)| endpoint);
         if let Some(endpoint) = listening.or(self.dialers.get(&any)) {
             return Ok(endpoint.clone());
         }
-        Ok(self.dialers.entry(any).or_insert(endpoint::dialling(any)?).clone())
+        Ok(self
+            .dialers
+            .entry(any)
+            .or_insert(endpoint::dialling(any)?)
+            .clone())
     }
 }
 
@@ -83,12 +96,18 @@ fn socket_address(address: &Multiaddr) -> Option<SocketAddr> {
         Protocol::Ip6(ip) => ip.into(),
         _ => return None,
     };
-    let (Protocol::Udp(port), Protocol::QuicV1) = (parts.next()?, parts.next()?) else { return None };
-    parts.all(|part| matches!(part, Protocol::P2p(_))).then_some(SocketAddr::new(ip, port))
+    let (Protocol::Udp(port), Protocol::QuicV1) = (parts.next()?, parts.next()?) else {
+        return None;
+    };
+    parts
+        .all(|part| matches!(part, Protocol::P2p(_)))
+        .then_some(SocketAddr::new(ip, port))
 }
 
 fn multiaddress(socket: SocketAddr) -> Multiaddr {
-    Multiaddr::from(socket.ip()).with(Protocol::Udp(socket.port())).with(Protocol::QuicV1)
+    Multiaddr::from(socket.ip())
+        .with(Protocol::Udp(socket.port()))
+        .with(Protocol::QuicV1)
 }
 
 impl Transport for Quic {
@@ -97,10 +116,15 @@ impl Transport for Quic {
     type ListenerUpgrade = Handshake;
     type Dial = Handshake;
 
-    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        let wanted = socket_address(&address).ok_or(TransportError::MultiaddrNotSupported(address))?;
-        let (endpoint, own) =
-            endpoint::listening(wanted, &self.keypair, self.handshakes.server()).map_err(TransportError::Other)?;
+    fn listen_on(
+        &mut self,
+        id: ListenerId,
+        address: Multiaddr,
+    ) -> Result<(), TransportError<io::Error>> {
+        let wanted =
+            socket_address(&address).ok_or(TransportError::MultiaddrNotSupported(address))?;
+        let (endpoint, own) = endpoint::listening(wanted, &self.keypair, self.handshakes.server())
+            .map_err(TransportError::Other)?;
         let events = listener::events(id, own, endpoint.clone(), self.handshakes.clone());
         self.events.push(events.map_err(TransportError::Other)?);
         self.listeners.push((id, own, endpoint));
@@ -109,14 +133,26 @@ impl Transport for Quic {
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        let removed = self.listeners.extract_if(.., |(other, ..)| *other == id).next();
-        removed.map(|(.., endpoint)| endpoint.close(0u32.into(), &[])).is_some()
+        let removed = self
+            .listeners
+            .extract_if(.., |(other, ..)| *other == id)
+            .next();
+        removed
+            .map(|(.., endpoint)| endpoint.close(0u32.into(), &[]))
+            .is_some()
     }
 
-    fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Handshake, TransportError<io::Error>> {
-        let remote = socket_address(&address).filter(|remote| remote.port() != 0 && !remote.ip().is_unspecified());
+    fn dial(
+        &mut self,
+        address: Multiaddr,
+        options: DialOpts,
+    ) -> Result<Handshake, TransportError<io::Error>> {
+        let remote = socket_address(&address)
+            .filter(|remote| remote.port() != 0 && !remote.ip().is_unspecified());
         let remote = remote.ok_or(TransportError::MultiaddrNotSupported(address))?;
-        let endpoint = self.endpoint(remote.ip(), options.port_use).map_err(TransportError::Other)?;
+        let endpoint = self
+            .endpoint(remote.ip(), options.port_use)
+            .map_err(TransportError::Other)?;
         Ok(self.handshakes.dial(endpoint, remote))
     }
 

@@ -30,14 +30,31 @@ pub(in super::super) struct Muxer {
 
 impl Muxer {
     pub(super) fn new(connection: Connection, max_streams: u32, counted: Arc<()>) -> Self {
-        let inbound = stream::unfold(connection.clone(), |on| async { Some((on.accept_bi().await, on)) }).boxed();
-        let outbound = stream::unfold(connection.clone(), |on| async { Some((on.open_bi().await, on)) }).boxed();
-        Muxer { connection, inbound, outbound, accepted: 0, max_streams, _counted: counted }
+        let inbound = stream::unfold(connection.clone(), |on| async {
+            Some((on.accept_bi().await, on))
+        })
+        .boxed();
+        let outbound = stream::unfold(connection.clone(), |on| async {
+            Some((on.open_bi().await, on))
+        })
+        .boxed();
+        Muxer {
+            connection,
+            inbound,
+            outbound,
+            accepted: 0,
+            max_streams,
+            _counted: counted,
+        }
     }
 }
 
-fn poll_stream(streams: &mut Streams, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
-    let (send, receive) = ready!(streams.poll_next_unpin(cx)).ok_or(ConnectionError::LocallyClosed)??;
+fn poll_stream(
+    streams: &mut Streams,
+    cx: &mut Context<'_>,
+) -> Poll<Result<Substream, ConnectionError>> {
+    let (send, receive) =
+        ready!(streams.poll_next_unpin(cx)).ok_or(ConnectionError::LocallyClosed)??;
     Poll::Ready(Ok(Substream { send, receive }))
 }
 
@@ -45,16 +62,23 @@ impl StreamMuxer for Muxer {
     type Substream = Substream;
     type Error = ConnectionError;
 
-    fn poll_inbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+    fn poll_inbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Substream, ConnectionError>> {
         let stream = ready!(poll_stream(&mut self.inbound, cx))?;
         self.accepted = self.accepted.saturating_add(1);
         if self.accepted == FIRST_STREAMS / 2 {
-            self.connection.set_max_concurrent_bi_streams(self.max_streams.into());
+            self.connection
+                .set_max_concurrent_bi_streams(self.max_streams.into());
         }
         Poll::Ready(Ok(stream))
     }
 
-    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+    fn poll_outbound(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Substream, ConnectionError>> {
         poll_stream(&mut self.outbound, cx)
     }
 
@@ -64,7 +88,10 @@ impl StreamMuxer for Muxer {
     }
 
     /// quinn's own task drives the connection, and `poll_inbound` reports its end.
-    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, ConnectionError>> {
+    fn poll(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Result<StreamMuxerEvent, ConnectionError>> {
         Poll::Pending
     }
 }
@@ -76,14 +103,24 @@ pub(in super::super) struct Substream {
 }
 
 impl AsyncRead for Substream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         self.receive.poll_read(cx, out).map_err(io::Error::from)
     }
 }
 
 impl AsyncWrite for Substream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.send).poll_write(cx, bytes).map_err(io::Error::from)
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.send)
+            .poll_write(cx, bytes)
+            .map_err(io::Error::from)
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

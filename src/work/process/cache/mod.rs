@@ -126,7 +126,9 @@ impl Cache {
         while self.bytes.load(Ordering::Relaxed) > self.limit()
             || check_free_space(disk, bytes.saturating_add(SPARE_BYTES), SpaceUse::Blocks).is_err()
         {
-            let Some(tree) = self.take_oldest() else { return check_free_space(disk, bytes, SpaceUse::Blocks) };
+            let Some(tree) = self.take_oldest() else {
+                return check_free_space(disk, bytes, SpaceUse::Blocks);
+            };
             spawn_blocking(move || tree.remove()).await?;
         }
         Ok(())
@@ -135,7 +137,9 @@ impl Cache {
     /// Takes the least recently used tree without a lease out of the index.
     fn take_oldest(&self) -> Option<Tree> {
         let mut slots = self.slots();
-        let unused = slots.iter().filter(|(_, slot)| !slot.is_used() && slot.tree.initialized());
+        let unused = slots
+            .iter()
+            .filter(|(_, slot)| !slot.is_used() && slot.tree.initialized());
         let key = *unused.min_by_key(|(_, slot)| slot.last_lease)?.0;
         Arc::into_inner(slots.remove(&key)?.tree)?.into_inner()
     }

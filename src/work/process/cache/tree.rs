@@ -63,7 +63,9 @@ impl Tree {
         let disk = disk.map_err(|error| io(&tree.folder, error))?;
         tree.count(TREE_BYTES);
 
-        let events = content.walk_below(root, cid).and_then(|event| tree.admit(cache, &disk, event));
+        let events = content
+            .walk_below(root, cid)
+            .and_then(|event| tree.admit(cache, &disk, event));
         let written = extract(events, &tree.path(), PathBuf::new()).boxed().await;
         Tree::check_size(tree.bytes(), limit)?;
         written?;
@@ -71,11 +73,17 @@ impl Tree {
     }
 
     /// Makes room for an item before it is written. A small DAG can stand for any number of files.
-    async fn admit(&self, cache: &Cache, disk: &File, mut event: TreeEvent) -> Result<TreeEvent, ContentError> {
+    async fn admit(
+        &self,
+        cache: &Cache,
+        disk: &File,
+        mut event: TreeEvent,
+    ) -> Result<TreeEvent, ContentError> {
         let size = match &mut event {
             TreeEvent::File { path, size } => {
                 let is_python = path.last().is_some_and(|name| name.ends_with(b".py"));
-                self.python_files.fetch_add(is_python.into(), Ordering::Relaxed);
+                self.python_files
+                    .fetch_add(is_python.into(), Ordering::Relaxed);
                 *size
             }
             TreeEvent::Dir { .. } | TreeEvent::Symlink { .. } => 0,
@@ -92,7 +100,8 @@ impl Tree {
             true => cache.make_room(disk, bytes).await,
             false => Err(std::io::ErrorKind::FileTooLarge.into()),
         };
-        room.map(|()| event).map_err(|error| ContentError::io(&self.folder, error))
+        room.map(|()| event)
+            .map_err(|error| ContentError::io(&self.folder, error))
     }
 
     fn count(&self, bytes: u64) {
@@ -102,11 +111,17 @@ impl Tree {
 
     /// Counts the files that were added since it was unpacked.
     pub(in crate::work::process) async fn measure(&self, cache: &Cache) -> Result<(), WorkError> {
-        let (disk, bytes) = blocking(&self.folder, |path| Ok((File::open(path)?, folder::disk_space(path)))).await?;
+        let (disk, bytes) = blocking(&self.folder, |path| {
+            Ok((File::open(path)?, folder::disk_space(path)))
+        })
+        .await?;
         self.count((TREE_BYTES + bytes).saturating_sub(self.bytes()));
 
         Tree::check_size(self.bytes(), self.limit)?;
-        cache.make_room(&disk, 0).await.map_err(|error| io(&self.folder, error))
+        cache
+            .make_room(&disk, 0)
+            .await
+            .map_err(|error| io(&self.folder, error))
     }
 
     /// Fails if the trees of one attempt take more than `limit` bytes.
@@ -141,7 +156,10 @@ impl Tree {
         let source = self.path();
         let depth = source.components().count();
         folder::entries(&source, &mut |entry, found| {
-            let link: PathBuf = target.components().chain(entry.components().skip(depth)).collect();
+            let link: PathBuf = target
+                .components()
+                .chain(entry.components().skip(depth))
+                .collect();
             if found.is_dir() {
                 return fs::create_dir(link);
             }
@@ -150,8 +168,9 @@ impl Tree {
             }
 
             // Some file systems have no hard links.
-            fs::hard_link(entry, &link)
-                .or_else(|_| std::io::copy(&mut File::open(entry)?, &mut File::create_new(&link)?).map(drop))
+            fs::hard_link(entry, &link).or_else(|_| {
+                std::io::copy(&mut File::open(entry)?, &mut File::create_new(&link)?).map(drop)
+            })
         })
     }
 

@@ -26,16 +26,33 @@ pub(super) struct Interpreter {
 
 impl Interpreter {
     fn describe(path: &Path) -> Option<Self> {
-        let answer = Command::new(path).args(["-I", "-S", "-c", include_str!("describe.py")]).output().ok()?;
+        let answer = Command::new(path)
+            .args(["-I", "-S", "-c", include_str!("describe.py")])
+            .output()
+            .ok()?;
         let (python, binary) = serde_json::from_slice(&answer.stdout).ok()?;
-        Some(Interpreter { python, path: path.into(), binary })
+        Some(Interpreter {
+            python,
+            path: path.into(),
+            binary,
+        })
     }
 
     /// The command that writes bytecode for the modules below `folder`.
     pub fn compiler(&self, folder: &Path) -> Vec<String> {
         let binary = self.binary.to_string_lossy();
         let folder = folder.to_string_lossy();
-        [&*binary, "-I", "-S", "-Wignore", "-c", include_str!("bytecode.py"), &*folder].map(String::from).into()
+        [
+            &*binary,
+            "-I",
+            "-S",
+            "-Wignore",
+            "-c",
+            include_str!("bytecode.py"),
+            &*folder,
+        ]
+        .map(String::from)
+        .into()
     }
 
     /// Makes `venv` a virtual environment with `libraries`. Unlike `PYTHONPATH`, that hides the worker's own packages and
@@ -55,7 +72,10 @@ impl Interpreter {
         }
 
         let home = self.binary.parent().unwrap_or(&self.binary).display();
-        fs::write(venv.join("pyvenv.cfg"), format!("home = {home}\ninclude-system-site-packages = false\n"))
+        fs::write(
+            venv.join("pyvenv.cfg"),
+            format!("home = {home}\ninclude-system-site-packages = false\n"),
+        )
     }
 }
 
@@ -70,26 +90,43 @@ pub(super) struct Finder {
 impl Finder {
     /// The result of the last [`Finder::refresh`].
     pub fn last(&self) -> Option<Interpreter> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.found
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Looks into the folders of `search`, and starts a Python only if they have changed. It blocks.
     pub fn refresh(&self, search: &OsStr, sandbox: Option<&Sandbox>) {
         let readable: Vec<PathBuf> = match sandbox {
-            Some(sandbox) => sandbox.readable().filter_map(|path| path.canonicalize().ok()).collect(),
+            Some(sandbox) => sandbox
+                .readable()
+                .filter_map(|path| path.canonicalize().ok())
+                .collect(),
             None => vec!["/".into()],
         };
-        let is_readable =
-            |path: &PathBuf| path.canonicalize().is_ok_and(|path| readable.iter().any(|open| path.starts_with(open)));
+        let is_readable = |path: &PathBuf| {
+            path.canonicalize()
+                .is_ok_and(|path| readable.iter().any(|open| path.starts_with(open)))
+        };
 
         let folders = std::env::split_paths(search).chain(SYSTEM_FOLDERS.map(PathBuf::from));
         let folders = folders.filter(|folder| folder.is_absolute() && is_readable(folder));
-        let files = folders.map(|folder| folder.join("python3")).filter(is_readable);
-        let current: Vec<_> = files.filter_map(|file| file.metadata().ok().map(|is| (file, Stamp::of(&is)))).collect();
+        let files = folders
+            .map(|folder| folder.join("python3"))
+            .filter(is_readable);
+        let current: Vec<_> = files
+            .filter_map(|file| file.metadata().ok().map(|is| (file, Stamp::of(&is))))
+            .collect();
 
-        let mut candidates = self.candidates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut candidates = self
+            .candidates
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if *candidates != current || self.last().is_none() {
-            let mut working = current.iter().filter_map(|(file, _)| Interpreter::describe(file));
+            let mut working = current
+                .iter()
+                .filter_map(|(file, _)| Interpreter::describe(file));
             let found = working.find(|interpreter| is_readable(&interpreter.binary));
             *self.found.lock().unwrap_or_else(PoisonError::into_inner) = found;
             *candidates = current;

@@ -48,7 +48,11 @@ pub(super) struct Files {
 impl Files {
     pub fn new(read: &[PathBuf], write: &[PathBuf]) -> Self {
         let has_device = write.iter().any(|path| has_devices(path));
-        Files { granted: [read, write].concat(), has_device, shared: HashMap::new() }
+        Files {
+            granted: [read, write].concat(),
+            has_device,
+            shared: HashMap::new(),
+        }
     }
 
     /// The calls that may name such a file. They are few, because each waits for the broker.
@@ -56,10 +60,23 @@ impl Files {
         let mut rules = Rules::new();
         for &(call, flags) in OPENS {
             // `shm_open` and `sem_open` always pass one of these flags.
-            let with = |flag: i32| when(flags, MaskedEq((flag | libc::O_DIRECTORY | libc::O_PATH) as u64), flag);
-            let mut wanted =
-                if self.has_device { vec![with(0)?] } else { vec![with(libc::O_NOFOLLOW)?, with(libc::O_EXCL)?] };
-            if self.granted.iter().any(|path| path == Path::new(OWN_CGROUP)) {
+            let with = |flag: i32| {
+                when(
+                    flags,
+                    MaskedEq((flag | libc::O_DIRECTORY | libc::O_PATH) as u64),
+                    flag,
+                )
+            };
+            let mut wanted = if self.has_device {
+                vec![with(0)?]
+            } else {
+                vec![with(libc::O_NOFOLLOW)?, with(libc::O_EXCL)?]
+            };
+            if self
+                .granted
+                .iter()
+                .any(|path| path == Path::new(OWN_CGROUP))
+            {
                 // Python and the dynamic loader always add `O_CLOEXEC`.
                 wanted.push(when(flags, Eq, libc::O_RDONLY)?);
             }
@@ -95,7 +112,8 @@ impl Files {
     }
 
     fn is_shared_memory(&self, path: &Path) -> bool {
-        path.parent() == Some(Path::new(SHARED_MEMORY)) && !self.granted.iter().any(|granted| path.starts_with(granted))
+        path.parent() == Some(Path::new(SHARED_MEMORY))
+            && !self.granted.iter().any(|granted| path.starts_with(granted))
     }
 
     fn open(&mut self, call: &Call<'_>, path: PathBuf, flags: OFlags) -> Result<Reply, Errno> {
@@ -105,21 +123,31 @@ impl Files {
             return call.give(&file, None, flags).map(Reply::Return);
         }
         if path == Path::new(OWN_CGROUP) {
-            return call.give(&memfd_create("cgroup", MemfdFlags::CLOEXEC)?, None, flags).map(Reply::Return);
+            return call
+                .give(&memfd_create("cgroup", MemfdFlags::CLOEXEC)?, None, flags)
+                .map(Reply::Return);
         }
         if !self.is_shared_memory(&path) {
             return Ok(Reply::Continue);
         }
 
-        if flags.contains(OFlags::CREATE) && (flags.contains(OFlags::EXCL) || !self.shared.contains_key(&path)) {
-            self.insert(path.clone(), memfd_create("shm", MemfdFlags::CLOEXEC)?.into())?;
+        if flags.contains(OFlags::CREATE)
+            && (flags.contains(OFlags::EXCL) || !self.shared.contains_key(&path))
+        {
+            self.insert(
+                path.clone(),
+                memfd_create("shm", MemfdFlags::CLOEXEC)?.into(),
+            )?;
         }
         let memory = self.shared.get(&path).ok_or(Errno::NOENT)?;
 
         // Opened anew, for an offset and an access mode of its own.
         let kept = flags & (OFlags::RWMODE | OFlags::TRUNC | OFlags::APPEND);
-        let file =
-            rustix::fs::open(format!("/proc/self/fd/{}", memory.as_raw_fd()), kept | OFlags::CLOEXEC, Mode::empty())?;
+        let file = rustix::fs::open(
+            format!("/proc/self/fd/{}", memory.as_raw_fd()),
+            kept | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?;
         call.give(&file, None, flags).map(Reply::Return)
     }
 
@@ -135,7 +163,10 @@ impl Files {
         if !self.is_shared_memory(path) {
             return Ok(Reply::Continue);
         }
-        self.shared.remove(path).map(|_| Reply::Return(0)).ok_or(Errno::NOENT)
+        self.shared
+            .remove(path)
+            .map(|_| Reply::Return(0))
+            .ok_or(Errno::NOENT)
     }
 
     fn insert(&mut self, path: PathBuf, memory: Arc<OwnedFd>) -> Result<(), Errno> {
@@ -152,7 +183,9 @@ impl Files {
 
 /// Changes no times, but fails for a missing file: Python's `Path.touch` creates a file only then.
 fn touch(call: &Call<'_>) -> Result<Reply, Errno> {
-    let path = call.proc_path("cwd").join(read_path(call, 1).ok_or(Errno::PERM)?);
+    let path = call
+        .proc_path("cwd")
+        .join(read_path(call, 1).ok_or(Errno::PERM)?);
     let flags = AtFlags::from_bits_retain(call.int(3) as u32) & AtFlags::SYMLINK_NOFOLLOW;
     rustix::fs::statat(rustix::fs::CWD, path, flags).map(|_| Reply::Return(0))
 }
@@ -160,7 +193,10 @@ fn touch(call: &Call<'_>) -> Result<Reply, Errno> {
 /// The path that an argument points to.
 fn read_path(call: &Call<'_>, index: usize) -> Option<PathBuf> {
     let mut buffer = [0; libc::PATH_MAX as usize];
-    let length = call.proc_file("mem")?.read_at(&mut buffer, call.pointer(index)).ok()?;
+    let length = call
+        .proc_file("mem")?
+        .read_at(&mut buffer, call.pointer(index))
+        .ok()?;
 
     let path = CStr::from_bytes_until_nul(&buffer[..length]).ok()?;
     Some(OsStr::from_bytes(path.to_bytes()).into())
@@ -174,5 +210,9 @@ fn own_process_file(call: &Call<'_>, path: &Path, flags: OFlags) -> Option<File>
 
     // CUDA does not start unless it can name its threads. The names are discarded.
     name.strip_prefix("task/")?.strip_suffix("/comm")?;
-    File::options().read(true).write(true).open("/dev/null").ok()
+    File::options()
+        .read(true)
+        .write(true)
+        .open("/dev/null")
+        .ok()
 }

@@ -23,9 +23,9 @@ use std::{
 use rustix::{fs::OFlags, io::Errno, thread::set_no_new_privs};
 use seccompiler::{BackendError, SeccompAction, SeccompCmpOp::Eq};
 use seccompy::{
-    AddDescriptorOptions, FilterWithListenerFlags, ReceiveNotificationError, SeccompNotif, add_descriptor_to_target,
-    check_validity, continue_syscall, fail_syscall, receive_notification, return_syscall, send_response,
-    set_filter_with_listener,
+    AddDescriptorOptions, FilterWithListenerFlags, ReceiveNotificationError, SeccompNotif,
+    add_descriptor_to_target, check_validity, continue_syscall, fail_syscall, receive_notification,
+    return_syscall, send_response, set_filter_with_listener,
 };
 
 use self::files::Files;
@@ -73,7 +73,9 @@ impl Call<'_> {
 
     /// Opens one of the caller's files in `/proc`.
     fn proc_file(&self, name: &str) -> Option<File> {
-        File::open(self.proc_path(name)).ok().filter(|_| self.is_waiting())
+        File::open(self.proc_path(name))
+            .ok()
+            .filter(|_| self.is_waiting())
     }
 
     /// Gives the caller a descriptor of `file`, with this number or a free one.
@@ -85,7 +87,8 @@ impl Call<'_> {
             add_and_respond: false,
         };
         let listener = self.listener.as_raw_fd();
-        add_descriptor_to_target(listener, &self.notification, file.as_raw_fd(), options).map_err(|_| Errno::MFILE)
+        add_descriptor_to_target(listener, &self.notification, file.as_raw_fd(), options)
+            .map_err(|_| Errno::MFILE)
     }
 
     fn answer(self, reply: Result<Reply, Errno>) {
@@ -165,7 +168,10 @@ pub(crate) fn spawn_brokered(
 fn guarded(landlock: u8) -> Result<Rules, BackendError> {
     let mut rules = processes::rules(landlock)?;
     rules.extend(sockets::CALLS.map(|call| (call, Vec::new())));
-    rules.insert(libc::SYS_utimensat, vec![when_all(&syscalls::TOUCHES_PATH)?]);
+    rules.insert(
+        libc::SYS_utimensat,
+        vec![when_all(&syscalls::TOUCHES_PATH)?],
+    );
     Ok(rules)
 }
 
@@ -197,24 +203,47 @@ fn listen(rules: Rules) -> io::Result<OwnedFd> {
     let compiled = syscalls::compile(rules, SeccompAction::Trap).map_err(io::Error::other)?;
     let convert = |seccompiler::sock_filter { code, jt, jf, k }| {
         let notifies = u32::from(code) == libc::BPF_RET && k == libc::SECCOMP_RET_TRAP;
-        libc::sock_filter { code, jt, jf, k: if notifies { libc::SECCOMP_RET_USER_NOTIF } else { k } }
+        libc::sock_filter {
+            code,
+            jt,
+            jf,
+            k: if notifies {
+                libc::SECCOMP_RET_USER_NOTIF
+            } else {
+                k
+            },
+        }
     };
     let filter: Vec<_> = compiled.into_iter().map(convert).collect();
 
     // From Linux 5.19 on, signals need not interrupt a call that the broker has received.
     let install = |ignore_non_fatal_signals| {
-        set_filter_with_listener(FilterWithListenerFlags { ignore_non_fatal_signals, ..Default::default() }, &filter)
+        set_filter_with_listener(
+            FilterWithListenerFlags {
+                ignore_non_fatal_signals,
+                ..Default::default()
+            },
+            &filter,
+        )
     };
     set_no_new_privs(true)?;
-    install(true).or_else(|_| install(false)).map_err(io::Error::other)
+    install(true)
+        .or_else(|_| install(false))
+        .map_err(io::Error::other)
 }
 
 /// Answers calls. Once the listener is closed, they fail with `ENOSYS`.
 fn serve(listener: &OwnedFd, mut files: Files, stopped: &OnceLock<()>) {
     while stopped.get().is_none() {
         let call = match receive_notification(listener.as_raw_fd()) {
-            Ok(notification) => Call { listener, notification },
-            Err(ReceiveNotificationError::Unknown(libc::EINTR) | ReceiveNotificationError::Interrupted) => continue,
+            Ok(notification) => Call {
+                listener,
+                notification,
+            },
+            Err(
+                ReceiveNotificationError::Unknown(libc::EINTR)
+                | ReceiveNotificationError::Interrupted,
+            ) => continue,
             Err(_) => return,
         };
         let reply = match call.number() {
@@ -223,7 +252,9 @@ fn serve(listener: &OwnedFd, mut files: Files, stopped: &OnceLock<()>) {
                 Ok(Reply::Continue)
             }
             number if sockets::CALLS.contains(&number) => sockets::answer(&call),
-            _ => files.answer(&call).unwrap_or_else(|| processes::answer(&call)),
+            _ => files
+                .answer(&call)
+                .unwrap_or_else(|| processes::answer(&call)),
         };
         call.answer(reply);
     }

@@ -33,7 +33,11 @@ pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
     let open = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(flags.contains(OFlags::NONBLOCK))?;
-        let done = if call.number() == libc::SYS_bind { bind(&socket, &path) } else { connect(&socket, &path) };
+        let done = if call.number() == libc::SYS_bind {
+            bind(&socket, &path)
+        } else {
+            connect(&socket, &path)
+        };
         done.map(|()| socket)
     };
     let socket = open().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::INVAL))?;
@@ -52,7 +56,11 @@ fn bind(socket: &Socket, path: &Path) -> io::Result<()> {
 
 fn connect(socket: &Socket, path: &Path) -> io::Result<()> {
     // The path is resolved once, and the result is both checked and used.
-    let target = File::from(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?);
+    let target = File::from(rustix::fs::open(
+        path,
+        OFlags::PATH | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?);
     let resolved = short_path(&target)?;
     if !fs::read_link(&resolved)?.starts_with(std::env::current_dir()?) {
         return Err(Errno::PERM.into());
@@ -67,15 +75,26 @@ fn connect(socket: &Socket, path: &Path) -> io::Result<()> {
 fn address(call: &Call<'_>) -> Option<PathBuf> {
     let mut buffer = [0; size_of::<libc::sockaddr_un>()];
     let bytes = buffer.get_mut(..usize::try_from(call.int(2)).ok()?)?;
-    call.proc_file("mem")?.read_exact_at(bytes, call.pointer(1)).ok()?;
+    call.proc_file("mem")?
+        .read_exact_at(bytes, call.pointer(1))
+        .ok()?;
 
     let padded = bytes.strip_prefix(&(libc::AF_UNIX as u16).to_ne_bytes())?;
-    let path = padded.split(|byte| *byte == 0).next().filter(|path| !path.is_empty())?;
-    Some(fs::read_link(call.proc_path("cwd")).ok()?.join(OsStr::from_bytes(path)))
+    let path = padded
+        .split(|byte| *byte == 0)
+        .next()
+        .filter(|path| !path.is_empty())?;
+    Some(
+        fs::read_link(call.proc_path("cwd"))
+            .ok()?
+            .join(OsStr::from_bytes(path)),
+    )
 }
 
 fn flags(call: &Call<'_>, descriptor: i32) -> Option<OFlags> {
     let info = io::read_to_string(call.proc_file(&format!("fdinfo/{descriptor}"))?).ok()?;
     let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
-    u32::from_str_radix(octal.trim(), 8).ok().map(OFlags::from_bits_retain)
+    u32::from_str_radix(octal.trim(), 8)
+        .ok()
+        .map(OFlags::from_bits_retain)
 }

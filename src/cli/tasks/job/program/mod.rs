@@ -64,12 +64,24 @@ pub struct PackArgs {
 pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
     let source = Source::read(&args.program, &args.options)?;
     let node = reach::node(context, Need::Daemon).await?;
-    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
+    let client = node
+        .client()
+        .clone()
+        .with_timeout(context.timeout_or(None))
+        .without_cid_base();
 
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the program".to_owned());
-    let packer = Packer { client: &client, context, line: &line };
-    let packing = async { packer.pack(source, packer.pythons(args.this_node).await?).await };
+    let packer = Packer {
+        client: &client,
+        context,
+        line: &line,
+    };
+    let packing = async {
+        packer
+            .pack(source, packer.pythons(args.this_node).await?)
+            .await
+    };
     let mut bundle = tokio::select! {
         bundle = packing => bundle,
         never = line.draw() => never,
@@ -91,14 +103,22 @@ impl Packer<'_> {
     /// Replaces those of a job's local programs that need a bundle by its CID. `options` are those of the first.
     pub async fn pack_job(&self, job: &mut Job, options: &ProgramArgs) -> Result<(), Failure> {
         let is_local = job.parallel == Some(0);
-        let is_path = |program: &str| ContentPath::parse(program).is_err() && Path::new(program).exists();
-        let of_stages = job.stages.iter_mut().filter_map(|stage| stage.program.as_mut());
+        let is_path =
+            |program: &str| ContentPath::parse(program).is_err() && Path::new(program).exists();
+        let of_stages = job
+            .stages
+            .iter_mut()
+            .filter_map(|stage| stage.program.as_mut());
         let programs: Vec<&mut String> = job.program.iter_mut().chain(of_stages).collect();
 
         let mut options = options.clone();
-        if options != ProgramArgs::default() && !programs.first().is_some_and(|program| is_path(program)) {
+        if options != ProgramArgs::default()
+            && !programs.first().is_some_and(|program| is_path(program))
+        {
             let options = "--entry, --arg, --env and --requirements";
-            return Err(Failure::new(format!("{options} need a --program that is an existing file or folder")));
+            return Err(Failure::new(format!(
+                "{options} need a --program that is an existing file or folder"
+            )));
         }
 
         for program in programs.into_iter().filter(|program| is_path(program)) {
@@ -109,7 +129,10 @@ impl Packer<'_> {
 
             match self.pythons(is_local).await {
                 // The workers or the daemon are of an earlier release, where the script may find its libraries installed.
-                Err(error) if source.is_plain && matches!(error.kind(), Kind::Invalid | Kind::NotFound) => {
+                Err(error)
+                    if source.is_plain
+                        && matches!(error.kind(), Kind::Invalid | Kind::NotFound) =>
+                {
                     self.note(&format!("{program} is sent without its libraries: {error}"));
                 }
                 workers => *program = Box::pin(self.pack(source, workers?)).await?.cid,
@@ -120,35 +143,64 @@ impl Packer<'_> {
     }
 
     async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, ClientError> {
-        self.client.get_json("/api/v1/jobs/pythons", &[("this-node", if is_local { "true" } else { "false" })]).await
+        self.client
+            .get_json(
+                "/api/v1/jobs/pythons",
+                &[("this-node", if is_local { "true" } else { "false" })],
+            )
+            .await
     }
 
-    async fn pack(&self, source: Source, WorkerPythons { pythons }: WorkerPythons) -> Result<PackedBundle, Failure> {
+    async fn pack(
+        &self,
+        source: Source,
+        WorkerPythons { pythons }: WorkerPythons,
+    ) -> Result<PackedBundle, Failure> {
         if pythons.is_empty() && (source.manifest.python || source.requirements.is_some()) {
             let remedy = "install the system's python3 (CPython 3.8 or later) on one";
-            return Err(Failure::new(format!("no worker has a Python inside its sandbox; {remedy}")));
+            return Err(Failure::new(format!(
+                "no worker has a Python inside its sandbox; {remedy}"
+            )));
         }
 
         let staged = temporary_folder()?;
-        source.stage(staged.path())?.iter().for_each(|note| self.note(note));
+        source
+            .stage(staged.path())?
+            .iter()
+            .for_each(|note| self.note(note));
 
         let environments = match &source.requirements {
             Some(requirements) => self.environments(requirements, pythons).await?,
             None => BTreeMap::new(),
         };
-        let parts = BundleParts { files: self.add(staged.path()).await?, manifest: source.manifest, environments };
+        let parts = BundleParts {
+            files: self.add(staged.path()).await?,
+            manifest: source.manifest,
+            environments,
+        };
         Ok(self.client.post_json("/api/v1/jobs/pack", &parts).await?)
     }
 
     /// Adds a part of a bundle. Its CID depends only on names and bytes.
     async fn add(&self, folder: &Path) -> Result<String, Failure> {
         let options = AddOptions {
-            walk: WalkOptions { recursive: true, hidden: true, dereference: true, ..WalkOptions::default() },
+            walk: WalkOptions {
+                recursive: true,
+                hidden: true,
+                dereference: true,
+                ..WalkOptions::default()
+            },
             pin: false,
             profile: Some("unixfs-v1-2025".into()),
             ..AddOptions::default()
         };
-        Ok(self.client.clone().for_push().add(folder, &options, |_| {}).await?.cid)
+        Ok(self
+            .client
+            .clone()
+            .for_push()
+            .add(folder, &options, |_| {})
+            .await?
+            .cid)
     }
 
     fn note(&self, text: &str) {
@@ -157,7 +209,8 @@ impl Packer<'_> {
 }
 
 fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
-    tempfile::TempDir::with_prefix("ipfs-kit-").map_err(|error| failure(&std::env::temp_dir(), error))
+    tempfile::TempDir::with_prefix("ipfs-kit-")
+        .map_err(|error| failure(&std::env::temp_dir(), error))
 }
 
 fn failure(path: &Path, why: impl std::fmt::Display) -> Failure {

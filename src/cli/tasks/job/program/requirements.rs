@@ -36,7 +36,10 @@ impl Requirements {
         if let Some(metadata) = metadata {
             let versions = value(&metadata, "requires-python").unwrap_or_default();
             if matches(versions, [3, 0, 0]).is_none() {
-                return Err(failure(script, format!("requires-python is {versions:?}; write it as \">=3.10, <3.14\"")));
+                return Err(failure(
+                    script,
+                    format!("requires-python is {versions:?}; write it as \">=3.10, <3.14\""),
+                ));
             }
             requirements.python_versions = versions.into();
 
@@ -64,7 +67,8 @@ impl Requirements {
             Some((_, metadata)) => {
                 let copy = scratch.join("script.py");
                 let lines: String = metadata.lines().map(|line| format!("# {line}\n")).collect();
-                fs::write(&copy, format!("# /// script\n{lines}# ///\n")).map_err(|error| failure(&copy, error))?;
+                fs::write(&copy, format!("# /// script\n{lines}# ///\n"))
+                    .map_err(|error| failure(&copy, error))?;
                 files.push(copy);
             }
             None => {}
@@ -84,9 +88,13 @@ impl Requirements {
 
         // They choose indexes and versions.
         let mut settings: Vec<_> = std::env::vars_os().collect();
-        settings.retain(|(name, _)| name.as_encoded_bytes().starts_with(b"UV_") && name != "UV_RUN_RECURSION_DEPTH");
+        settings.retain(|(name, _)| {
+            name.as_encoded_bytes().starts_with(b"UV_") && name != "UV_RUN_RECURSION_DEPTH"
+        });
         settings.sort();
-        Some(digest(format!("{python} {texts:?} {settings:?}").as_bytes()))
+        Some(digest(
+            format!("{python} {texts:?} {settings:?}").as_bytes(),
+        ))
     }
 }
 
@@ -94,7 +102,10 @@ fn read_file(path: &Path) -> Result<String, Failure> {
     // A pipe would be empty when uv reads it.
     let found = path.metadata().map_err(|error| failure(path, error))?;
     if !found.is_file() || found.len() > MAX_FILE_BYTES {
-        return Err(failure(path, "--requirements takes a regular file of at most 16 MiB"));
+        return Err(failure(
+            path,
+            "--requirements takes a regular file of at most 16 MiB",
+        ));
     }
 
     let bytes = fs::read(path).map_err(|error| failure(path, error))?;
@@ -105,7 +116,10 @@ fn read_file(path: &Path) -> Result<String, Failure> {
 fn metadata(script: &str) -> Result<Option<String>, &'static str> {
     let script = script.replace("\r\n", "\n");
     let mut lines = script.split(['\n', '\r']).map(str::trim_end);
-    if lines.clone().any(|line| matches!(line, "#/// script" | "# ///script" | "#///script")) {
+    if lines
+        .clone()
+        .any(|line| matches!(line, "#/// script" | "# ///script" | "#///script"))
+    {
         return Err("its block must begin with '# /// script', with both spaces");
     }
     if !lines.any(|line| line == "# /// script") {
@@ -115,42 +129,74 @@ fn metadata(script: &str) -> Result<Option<String>, &'static str> {
         return Err("it has two blocks '# /// script'; merge them");
     }
 
-    let comments: Vec<&str> = lines.map_while(|line| line.strip_prefix('#')).map(str::trim_start).collect();
+    let comments: Vec<&str> = lines
+        .map_while(|line| line.strip_prefix('#'))
+        .map(str::trim_start)
+        .collect();
     let end = comments.iter().rposition(|line| *line == "///");
-    let end = end.ok_or("its block '# /// script' is not closed; begin each line with '#', and end with '# ///'")?;
+    let end = end.ok_or(
+        "its block '# /// script' is not closed; begin each line with '#', and end with '# ///'",
+    )?;
     Ok(Some(comments[..end].join("\n")))
 }
 
 /// The first line of a key's value, without quotes and comment.
 fn value<'a>(toml: &'a str, key: &str) -> Option<&'a str> {
     let bare = |text: &'a str| text.trim().trim_matches(['"', '\'']);
-    let (_, value) = toml.lines().filter_map(|line| line.split_once('=')).find(|(name, _)| bare(name) == key)?;
+    let (_, value) = toml
+        .lines()
+        .filter_map(|line| line.split_once('='))
+        .find(|(name, _)| bare(name) == key)?;
     value.split('#').next().map(bare)
 }
 
 /// Whether the `text` of the file at `path` refers to local files or to variables.
 fn names_files(path: &Path, text: &str) -> bool {
     let exists = |word: &str| Path::new(word).exists() || path.with_file_name(word).exists();
-    let options = ["-r", "-c", "-e", "-f", "--requirement", "--constraint", "--editable", "--find-links"];
+    let options = [
+        "-r",
+        "-c",
+        "-e",
+        "-f",
+        "--requirement",
+        "--constraint",
+        "--editable",
+        "--find-links",
+    ];
 
-    text.lines().filter_map(|line| line.trim().split('#').next()).any(|line| {
-        let mut words = line.split([' ', '\t', '"', '\'', '=', '@', ';', '[']);
-        options.iter().any(|option| line.starts_with(option))
-            || ["file:", "${", "path =", "path="].iter().any(|mark| line.contains(mark))
-            || words.any(|word| word.contains(['.', '/']) && exists(word))
-    })
+    text.lines()
+        .filter_map(|line| line.trim().split('#').next())
+        .any(|line| {
+            let mut words = line.split([' ', '\t', '"', '\'', '=', '@', ';', '[']);
+            options.iter().any(|option| line.starts_with(option))
+                || ["file:", "${", "path =", "path="]
+                    .iter()
+                    .any(|mark| line.contains(mark))
+                || words.any(|word| word.contains(['.', '/']) && exists(word))
+        })
 }
 
 /// Whether a version meets specifiers such as `>=3.9, !=3.10.*`; `None` if they are malformed.
 fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
     let mut all = true;
-    for specifier in specifiers.split(',').map(str::trim).filter(|specifier| !specifier.is_empty()) {
+    for specifier in specifiers
+        .split(',')
+        .map(str::trim)
+        .filter(|specifier| !specifier.is_empty())
+    {
         let (operator, bound) = specifier.split_at(specifier.find(|c: char| c.is_ascii_digit())?);
-        let numbers = bound.trim_end_matches(".*").split('.').map(|number| number.parse().ok());
+        let numbers = bound
+            .trim_end_matches(".*")
+            .split('.')
+            .map(|number| number.parse().ok());
         let numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
 
         let padded: [u32; 3] = std::array::from_fn(|at| numbers.get(at).copied().unwrap_or(0));
-        let is_equal = if bound.ends_with(".*") { version.starts_with(&numbers) } else { version == padded };
+        let is_equal = if bound.ends_with(".*") {
+            version.starts_with(&numbers)
+        } else {
+            version == padded
+        };
         all &= match operator.trim() {
             "==" | "===" => is_equal,
             "!=" => !is_equal,

@@ -27,24 +27,46 @@ pub struct Source {
 
 impl Source {
     pub fn read(path: &Path, options: &ProgramArgs) -> Result<Self, Failure> {
-        let is_folder = path.metadata().map_err(|error| failure(path, error))?.is_dir();
+        let is_folder = path
+            .metadata()
+            .map_err(|error| failure(path, error))?
+            .is_dir();
         let entry = match (&options.entry, is_folder) {
             (Some(entry), true) => entry.trim_start_matches("./").to_owned(),
-            (Some(_), false) => return Err(failure(path, "it is a file; --entry names the file to run in a folder")),
+            (Some(_), false) => {
+                return Err(failure(
+                    path,
+                    "it is a file; --entry names the file to run in a folder",
+                ));
+            }
             (None, true) => default_entry(path)?,
-            (None, false) => path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            (None, false) => path
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned(),
         };
-        let script = if is_folder { path.join(&entry) } else { path.to_owned() };
+        let script = if is_folder {
+            path.join(&entry)
+        } else {
+            path.to_owned()
+        };
 
         let env = options.env.iter().cloned().collect();
-        let mut manifest = Manifest { entry, python: false, args: options.args.clone(), env };
+        let mut manifest = Manifest {
+            entry,
+            python: false,
+            args: options.args.clone(),
+            env,
+        };
         manifest.check().map_err(Failure::new)?;
         if !script.is_file() {
             return Err(failure(&script, "the entry point is not a file"));
         }
 
         let mut bytes = Vec::new();
-        let read = File::open(&script).and_then(|file| file.take(MAX_SCRIPT_BYTES).read_to_end(&mut bytes));
+        let read = File::open(&script)
+            .and_then(|file| file.take(MAX_SCRIPT_BYTES).read_to_end(&mut bytes));
         read.map_err(|error| failure(&script, error))?;
         let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
 
@@ -56,15 +78,25 @@ impl Source {
 
         let is_executable = !manifest.python || bytes.starts_with(b"#!");
         let is_plain = !is_folder && is_executable && *options == ProgramArgs::default();
-        Ok(Source { path: path.into(), manifest, requirements, is_plain })
+        Ok(Source {
+            path: path.into(),
+            manifest,
+            requirements,
+            is_plain,
+        })
     }
 
     /// Fills the empty folder `staged` with links to the files to send. Returns notes for the user.
     pub fn stage(&self, staged: &Path) -> Result<Vec<String>, Failure> {
-        let root = self.path.canonicalize().map_err(|error| failure(&self.path, error))?;
+        let root = self
+            .path
+            .canonicalize()
+            .map_err(|error| failure(&self.path, error))?;
         let entry = staged.join(&self.manifest.entry);
         if root.is_file() {
-            return symlink(root, &entry).map(|()| Vec::new()).map_err(|error| failure(&entry, error));
+            return symlink(root, &entry)
+                .map(|()| Vec::new())
+                .map_err(|error| failure(&entry, error));
         }
 
         let left_out = link_files(&root, staged)?;
@@ -81,20 +113,31 @@ impl Source {
             if left_out.len() > NAMED_FILES {
                 names += &format!(" and {} more", left_out.len() - NAMED_FILES);
             }
-            notes.push(format!("the program's dot files and virtual environments are not sent: {names}"));
+            notes.push(format!(
+                "the program's dot files and virtual environments are not sent: {names}"
+            ));
         }
         let requirements = self.path.join("requirements.txt");
         if self.requirements.is_none() && requirements.exists() {
-            notes.push(format!("no libraries are sent; pass --requirements {}", requirements.display()));
+            notes.push(format!(
+                "no libraries are sent; pass --requirements {}",
+                requirements.display()
+            ));
         }
         Ok(notes)
     }
 }
 
 fn default_entry(folder: &Path) -> Result<String, Failure> {
-    match DEFAULT_ENTRIES.into_iter().find(|name| folder.join(name).is_file()) {
+    match DEFAULT_ENTRIES
+        .into_iter()
+        .find(|name| folder.join(name).is_file())
+    {
         Some(name) => Ok(name.into()),
-        None => Err(failure(folder, "it has no main.py, __main__.py or main; name the file to run with --entry")),
+        None => Err(failure(
+            folder,
+            "it has no main.py, __main__.py or main; name the file to run with --entry",
+        )),
     }
 }
 
@@ -121,7 +164,10 @@ fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
             }
             count += 1;
             if count > MAX_FILES {
-                return Err(failure(root, format!("a program has at most {MAX_FILES} files; pass data by --with")));
+                return Err(failure(
+                    root,
+                    format!("a program has at most {MAX_FILES} files; pass data by --with"),
+                ));
             }
 
             let found = path.metadata().map_err(|error| failure(&path, error))?;

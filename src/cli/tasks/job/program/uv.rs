@@ -15,7 +15,12 @@ use crate::{
 };
 
 /// Files in a package's `.dist-info` that say how, when or from where it was installed.
-const INSTALLER_FILES: [&str; 4] = ["REQUESTED", "direct_url.json", "uv_build.json", "uv_cache.json"];
+const INSTALLER_FILES: [&str; 4] = [
+    "REQUESTED",
+    "direct_url.json",
+    "uv_build.json",
+    "uv_cache.json",
+];
 
 pub enum Outcome {
     /// The folder with the packages.
@@ -25,7 +30,11 @@ pub enum Outcome {
 }
 
 /// Installs what the requirements in `files` name, into a new folder in `scratch`.
-pub async fn install(files: &[PathBuf], python: &Python, scratch: &Path) -> Result<Outcome, Failure> {
+pub async fn install(
+    files: &[PathBuf],
+    python: &Python,
+    scratch: &Path,
+) -> Result<Outcome, Failure> {
     let target = scratch.join("libraries");
     fs::create_dir(&target).map_err(|error| failure(&target, error))?;
     if files.is_empty() {
@@ -33,26 +42,53 @@ pub async fn install(files: &[PathBuf], python: &Python, scratch: &Path) -> Resu
     }
 
     // A source distribution would be built for this machine, and bytecode for its Python.
-    let uv = std::env::var_os("UV").filter(|uv| !uv.is_empty()).unwrap_or_else(|| "uv".into());
+    let uv = std::env::var_os("UV")
+        .filter(|uv| !uv.is_empty())
+        .unwrap_or_else(|| "uv".into());
     let mut command = Command::new(&uv);
-    command.args(["pip", "install", "--quiet", "--color=never", "--only-binary=:all:", "--no-compile-bytecode"]);
+    command.args([
+        "pip",
+        "install",
+        "--quiet",
+        "--color=never",
+        "--only-binary=:all:",
+        "--no-compile-bytecode",
+    ]);
     command.arg(format!("--python-version={}", python.version_text()));
     command.arg(format!("--python-platform={}", python.platform));
-    command.arg("--target").arg(&target).env_remove("UV_COMPILE_BYTECODE");
+    command
+        .arg("--target")
+        .arg(&target)
+        .env_remove("UV_COMPILE_BYTECODE");
     for file in files {
         command.arg("-r").arg(Path::new(".").join(file));
     }
 
-    let ended = command.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(|error| {
-        let remedy = "install it with 'pip install uv', or name it in the variable UV";
-        Failure::new(format!("the program's libraries need uv, but {uv:?} cannot be started: {error}; {remedy}"))
-    })?;
+    let ended = command
+        .stdin(Stdio::null())
+        .kill_on_drop(true)
+        .output()
+        .await
+        .map_err(|error| {
+            let remedy = "install it with 'pip install uv', or name it in the variable UV";
+            Failure::new(format!(
+                "the program's libraries need uv, but {uv:?} cannot be started: {error}; {remedy}"
+            ))
+        })?;
     if !ended.status.success() {
-        let lines: Vec<String> = String::from_utf8_lossy(&ended.stderr).lines().map(printable).collect();
-        return Ok(Outcome::Refused(format!("uv failed ({})\n{}", ended.status, lines.join("\n"))));
+        let lines: Vec<String> = String::from_utf8_lossy(&ended.stderr)
+            .lines()
+            .map(printable)
+            .collect();
+        return Ok(Outcome::Refused(format!(
+            "uv failed ({})\n{}",
+            ended.status,
+            lines.join("\n")
+        )));
     }
 
-    normalize(&target).map_err(|error| Failure::new(format!("the libraries cannot be sent: {error}")))?;
+    normalize(&target)
+        .map_err(|error| Failure::new(format!("the libraries cannot be sent: {error}")))?;
     Ok(Outcome::Installed(target))
 }
 
@@ -61,7 +97,10 @@ fn normalize(target: &Path) -> io::Result<()> {
 
     for entry in fs::read_dir(target)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "dist-info") {
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "dist-info")
+        {
             normalize_package(&path)?;
         } else if path.ends_with("bin") && path.is_dir() {
             fs::read_dir(&path)?.try_for_each(|script| normalize_script(&script?.path()))?;
@@ -74,10 +113,15 @@ fn normalize_package(info: &Path) -> io::Result<()> {
     let origin = fs::read(info.join("direct_url.json")).unwrap_or_default();
     let origin: serde_json::Value = serde_json::from_slice(&origin).unwrap_or_default();
     if origin["dir_info"]["editable"] == true {
-        let why = format!("{} is editable, so its files would stay here; require a wheel of it", origin["url"]);
+        let why = format!(
+            "{} is editable, so its files would stay here; require a wheel of it",
+            origin["url"]
+        );
         return Err(io::Error::other(why));
     }
-    INSTALLER_FILES.iter().try_for_each(|name| remove(&info.join(name)))?;
+    INSTALLER_FILES
+        .iter()
+        .try_for_each(|name| remove(&info.join(name)))?;
 
     let path = info.join("RECORD");
     let mut record = String::new();
@@ -95,13 +139,19 @@ fn normalize_package(info: &Path) -> io::Result<()> {
 
 /// Replaces the path of this machine's Python.
 fn normalize_script(path: &Path) -> io::Result<()> {
-    let Ok(text) = fs::read_to_string(path) else { return Ok(()) };
+    let Ok(text) = fs::read_to_string(path) else {
+        return Ok(());
+    };
     let parts = match text.strip_prefix("#!/bin/sh\n'''exec' ") {
         // uv's form for a path that is long or has spaces.
         Some(rest) => rest.split_once("\n' '''\n"),
-        None => text.split_once('\n').filter(|(first, _)| first.starts_with("#!") && first.contains("python")),
+        None => text
+            .split_once('\n')
+            .filter(|(first, _)| first.starts_with("#!") && first.contains("python")),
     };
-    parts.map_or(Ok(()), |(_, code)| replace(path, &format!("#!/usr/bin/env python3\n{code}")))
+    parts.map_or(Ok(()), |(_, code)| {
+        replace(path, &format!("#!/usr/bin/env python3\n{code}"))
+    })
 }
 
 /// The old file may be a link into uv's cache.

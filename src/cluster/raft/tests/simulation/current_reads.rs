@@ -8,7 +8,10 @@ pub struct CurrentReads;
 impl Invariant for CurrentReads {
     fn observe(&mut self, observation: &Observation) {
         if let Observation::Read { key, known, found } = observation {
-            assert!(found >= known, "a read of {key} found revision {found} after {known} was acknowledged");
+            assert!(
+                found >= known,
+                "a read of {key} found revision {found} after {known} was acknowledged"
+            );
         }
     }
 }

@@ -13,10 +13,17 @@ pub struct EqualLogs {
 
 impl Invariant for EqualLogs {
     fn observe(&mut self, observation: &Observation) {
-        if let Observation::Applied(n, index, Event::SettingChanged { key, revision }) = observation {
+        if let Observation::Applied(n, index, Event::SettingChanged { key, revision }) = observation
+        {
             assert_eq!(revision, index, "a revision is the index of its entry");
-            let (first, by) = self.applied.entry(*index).or_insert_with(|| (key.clone(), *n));
-            assert_eq!(first, key, "masters {by} and {n} applied different entries at index {index}");
+            let (first, by) = self
+                .applied
+                .entry(*index)
+                .or_insert_with(|| (key.clone(), *n));
+            assert_eq!(
+                first, key,
+                "masters {by} and {n} applied different entries at index {index}"
+            );
         }
     }
 }

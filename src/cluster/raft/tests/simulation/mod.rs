@@ -34,7 +34,11 @@ enum Observation {
     /// A master applied an entry.
     Applied(u8, u64, Event),
     /// A write was acknowledged with its revision.
-    Written { key: String, value: String, revision: u64 },
+    Written {
+        key: String,
+        value: String,
+        revision: u64,
+    },
     /// A read found `found` as the revision of a key, and the latest write acknowledged before it began had `known`.
     Read { key: String, known: u64, found: u64 },
 }
@@ -63,7 +67,11 @@ impl Simulation {
         let (mut events, applied) = (masters.raft(n).events(), self.observations.clone());
         self.tasks.spawn("events", async move {
             while let Ok((index, event)) = events.recv().await {
-                if applied.send(Observation::Applied(n, index, event)).await.is_err() {
+                if applied
+                    .send(Observation::Applied(n, index, event))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
@@ -76,22 +84,51 @@ impl Simulation {
         while !*stop.borrow_and_update() {
             for n in MASTERS {
                 count += 1;
-                let (key, value) =
-                    (format!("k{}", (count * 7 + u64::from(client)) % KEYS), format!("{client}-{count}"));
+                let (key, value) = (
+                    format!("k{}", (count * 7 + u64::from(client)) % KEYS),
+                    format!("{client}-{count}"),
+                );
                 let masters = self.masters.read().await;
                 if !masters.running().contains(&n) {
                     continue;
                 }
-                let known = self.known.lock().await.get(&key).copied().unwrap_or_default();
+                let known = self
+                    .known
+                    .lock()
+                    .await
+                    .get(&key)
+                    .copied()
+                    .unwrap_or_default();
                 if let Ok(Ok(())) = timeout(CALL_LIMIT, masters.raft(n).read_barrier()).await {
-                    let found = masters.raft(n).state().setting(&key).unwrap().map_or(0, |record| record.revision);
-                    let _ = self.observations.send(Observation::Read { key: key.clone(), known, found }).await;
+                    let found = masters
+                        .raft(n)
+                        .state()
+                        .setting(&key)
+                        .unwrap()
+                        .map_or(0, |record| record.revision);
+                    let _ = self
+                        .observations
+                        .send(Observation::Read {
+                            key: key.clone(),
+                            known,
+                            found,
+                        })
+                        .await;
                 }
-                if let Ok(Ok(revision)) = timeout(CALL_LIMIT, masters.write_at(n, &key, &value)).await {
+                if let Ok(Ok(revision)) =
+                    timeout(CALL_LIMIT, masters.write_at(n, &key, &value)).await
+                {
                     let mut known = self.known.lock().await;
                     let latest = known.entry(key.clone()).or_default();
                     *latest = revision.max(*latest);
-                    let _ = self.observations.send(Observation::Written { key, value, revision }).await;
+                    let _ = self
+                        .observations
+                        .send(Observation::Written {
+                            key,
+                            value,
+                            revision,
+                        })
+                        .await;
                 }
                 drop(masters);
                 tokio::task::yield_now().await;
@@ -102,11 +139,25 @@ impl Simulation {
     /// One or two masters fail, most often the leader; the others are a majority.
     async fn fail(&self, rng: &mut StdRng) {
         let leader = self.masters.read().await.leader(&MASTERS).await;
-        let first = if rng.random_bool(0.6) { leader } else { rng.random_range(1..=5) };
-        let failing: Vec<u8> = [first, rng.random_range(1..=5)].into_iter().take(rng.random_range(1..=2)).collect();
-        let rest: Vec<u8> = MASTERS.into_iter().filter(|n| !failing.contains(n)).collect();
+        let first = if rng.random_bool(0.6) {
+            leader
+        } else {
+            rng.random_range(1..=5)
+        };
+        let failing: Vec<u8> = [first, rng.random_range(1..=5)]
+            .into_iter()
+            .take(rng.random_range(1..=2))
+            .collect();
+        let rest: Vec<u8> = MASTERS
+            .into_iter()
+            .filter(|n| !failing.contains(n))
+            .collect();
         for n in failing {
-            let others: Vec<PeerId> = MASTERS.into_iter().filter(|other| *other != n).map(peer).collect();
+            let others: Vec<PeerId> = MASTERS
+                .into_iter()
+                .filter(|other| *other != n)
+                .map(peer)
+                .collect();
             // Only stopping waits for the clients' calls.
             let network = self.masters.read().await.network.clone();
             match rng.random_range(0..4) {
@@ -139,7 +190,10 @@ impl Simulation {
     async fn heal(&self) {
         let mut masters = self.masters.write().await;
         masters.network.heal();
-        let stopped: Vec<u8> = MASTERS.into_iter().filter(|n| !masters.running().contains(n)).collect();
+        let stopped: Vec<u8> = MASTERS
+            .into_iter()
+            .filter(|n| !masters.running().contains(n))
+            .collect();
         for n in &stopped {
             masters.start(*n).await;
         }
@@ -153,15 +207,31 @@ impl Simulation {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn five_masters_keep_their_promises_under_random_faults() {
-    let number = |name: &str| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let number = |name: &str| {
+        env::var(name)
+            .ok()
+            .and_then(|text| text.parse::<u64>().ok())
+    };
     let seed = number("SIMULATION_SEED").unwrap_or_else(random::u64);
     let faults = number("SIMULATION_FAULTS").unwrap_or(8);
     println!("SIMULATION_SEED={seed} SIMULATION_FAULTS={faults}");
     let mut rng = StdRng::seed_from_u64(seed);
-    let masters = Masters::new(5, SnapshotPolicy { every: 100, keep: 20 }).await;
+    let masters = Masters::new(
+        5,
+        SnapshotPolicy {
+            every: 100,
+            keep: 20,
+        },
+    )
+    .await;
     let (observations, mut seen) = mpsc::channel(100_000);
     let tasks = Tasks::new();
-    let simulation = Simulation { masters: RwLock::new(masters), observations, known: Mutex::default(), tasks };
+    let simulation = Simulation {
+        masters: RwLock::new(masters),
+        observations,
+        known: Mutex::default(),
+        tasks,
+    };
     let simulation = Arc::new(simulation);
     let (stop, stopped) = watch::channel(false);
     for n in MASTERS {
@@ -181,13 +251,20 @@ async fn five_masters_keep_their_promises_under_random_faults() {
         simulation.fail(&mut rng).await;
         // Those from before the fault do not show that the others continue.
         while let Ok(next) = seen.try_recv() {
-            invariants.iter_mut().for_each(|invariant| invariant.observe(&next));
+            invariants
+                .iter_mut()
+                .for_each(|invariant| invariant.observe(&next));
         }
         let mut writes = rng.random_range(5..40);
         while writes > 0 {
-            let next = timeout(PATIENCE, seen.recv()).await.expect("a majority accepts writes").unwrap();
+            let next = timeout(PATIENCE, seen.recv())
+                .await
+                .expect("a majority accepts writes")
+                .unwrap();
             writes -= u32::from(matches!(next, Observation::Written { .. }));
-            invariants.iter_mut().for_each(|invariant| invariant.observe(&next));
+            invariants
+                .iter_mut()
+                .for_each(|invariant| invariant.observe(&next));
         }
         simulation.heal().await;
     }
@@ -196,11 +273,20 @@ async fn five_masters_keep_their_promises_under_random_faults() {
     let masters = simulation.masters.read().await;
     masters.agree().await;
     while let Ok(next) = seen.try_recv() {
-        invariants.iter_mut().for_each(|invariant| invariant.observe(&next));
+        invariants
+            .iter_mut()
+            .for_each(|invariant| invariant.observe(&next));
     }
     let leader = masters.leader(&MASTERS).await;
-    invariants.iter_mut().for_each(|invariant| invariant.end(masters.raft(leader).state()));
+    invariants
+        .iter_mut()
+        .for_each(|invariant| invariant.end(masters.raft(leader).state()));
     drop(masters);
     assert!(simulation.tasks.shutdown(PATIENCE).await);
-    Arc::into_inner(simulation).expect("the clients have ended").masters.into_inner().end().await;
+    Arc::into_inner(simulation)
+        .expect("the clients have ended")
+        .masters
+        .into_inner()
+        .end()
+        .await;
 }

@@ -13,7 +13,12 @@ pub struct NothingLost {
 
 impl Invariant for NothingLost {
     fn observe(&mut self, observation: &Observation) {
-        if let Observation::Written { key, value, revision } = observation {
+        if let Observation::Written {
+            key,
+            value,
+            revision,
+        } = observation
+        {
             self.count += 1;
             let latest = self.written.entry(key.clone()).or_default();
             if latest.0 < *revision {
@@ -24,11 +29,25 @@ impl Invariant for NothingLost {
 
     fn end(&mut self, state: &State) {
         for (key, (revision, value)) in &self.written {
-            let stored = state.setting(key).unwrap().expect("an acknowledged write is there");
+            let stored = state
+                .setting(key)
+                .unwrap()
+                .expect("an acknowledged write is there");
             // A later write may be committed without an acknowledgement.
-            assert!(stored.revision >= *revision, "{key} went back from revision {revision} to {}", stored.revision);
-            assert!(stored.revision > *revision || stored.value == *value, "{key} has changed its value");
+            assert!(
+                stored.revision >= *revision,
+                "{key} went back from revision {revision} to {}",
+                stored.revision
+            );
+            assert!(
+                stored.revision > *revision || stored.value == *value,
+                "{key} has changed its value"
+            );
         }
-        println!("{} acknowledged writes of {} keys are there", self.count, self.written.len());
+        println!(
+            "{} acknowledged writes of {} keys are there",
+            self.count,
+            self.written.len()
+        );
     }
 }

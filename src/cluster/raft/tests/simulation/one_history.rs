@@ -13,7 +13,9 @@ pub struct OneHistory {
 
 impl Invariant for OneHistory {
     fn observe(&mut self, observation: &Observation) {
-        if let Observation::Written { value, revision, .. } = observation
+        if let Observation::Written {
+            value, revision, ..
+        } = observation
             && let Some(other) = self.written.insert(*revision, value.clone())
         {
             panic!("the writes {other} and {value} were both acknowledged as revision {revision}");
