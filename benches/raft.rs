@@ -40,7 +40,8 @@ impl Link for LocalLink {
         to: MasterInfo,
         kind: StreamKind,
     ) -> BoxFuture<'static, Result<BoxDuplex, String>> {
-        let (me, listeners) = (self.me, self.listeners.clone());
+        let me = self.me;
+        let listeners = self.listeners.clone();
         Box::pin(async move {
             let listener = listeners
                 .lock()
@@ -73,7 +74,8 @@ async fn master(
 ) -> (Raft, NodeId, MasterInfo) {
     let repo = Repo::open(&dir.join(n.to_string()), StoreOptions::default()).unwrap();
     let key = repo.keypair().public();
-    let (node, peer) = (NodeId::new(1, n.into()), key.to_peer_id());
+    let node = NodeId::new(1, n.into());
+    let peer = key.to_peer_id();
     let cluster = ClusterKey::from_seed([9; 32]);
     let subject = Subject {
         peer_key: key,
@@ -145,7 +147,8 @@ async fn main() {
         .next_back()
         .unwrap_or(5);
     let dir = tempfile::tempdir().unwrap();
-    let (tasks, listeners) = (Tasks::new(), Listeners::default());
+    let tasks = Tasks::new();
+    let listeners = Listeners::default();
     let (first, _, me) = master(dir.path(), 1, &listeners, &tasks).await;
     first.initialize(me).await.unwrap();
     first.watch().wait_for(|s| s.is_leader).await.unwrap();

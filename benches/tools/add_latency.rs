@@ -26,7 +26,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let [api, file, count] = arguments else {
         return Err("usage: add_latency API FILE COUNT".into());
     };
-    let (file, count) = (Path::new(file), count.parse::<usize>()?);
+    let file = Path::new(file);
+    let count = count.parse::<usize>()?;
     let client = Client::connect(api)?;
     let over = Arc::new(AtomicBool::new(false));
     if count == 0 {

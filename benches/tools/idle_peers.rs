@@ -27,10 +27,8 @@ struct Idle {
 }
 
 fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)>, Fail> {
-    let (tcp, yamux) = (
-        tcp::tokio::Transport::default().upgrade(Version::V1Lazy),
-        yamux::Config::default(),
-    );
+    let tcp = tcp::tokio::Transport::default().upgrade(Version::V1Lazy);
+    let yamux = yamux::Config::default();
     match name {
         "noise" => Ok(tcp
             .authenticate(noise::Config::new(key)?)

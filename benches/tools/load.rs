@@ -87,12 +87,11 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         1
     };
 
-    let (length, began) = (Duration::from_secs(seconds.parse()?), Instant::now());
+    let length = Duration::from_secs(seconds.parse()?);
+    let began = Instant::now();
     let one_client = async |_| {
-        let (client, mut times) = (
-            Client::connect(url)?.with_timeout(Some(Duration::from_secs(60))),
-            Vec::new(),
-        );
+        let client = Client::connect(url)?.with_timeout(Some(Duration::from_secs(60)));
+        let mut times = Vec::new();
         let mut number = 0;
         while began.elapsed() < length {
             let start = Instant::now();

@@ -456,7 +456,8 @@ mod tests {
     /// Every hash name of go-multihash, with boxo's CID of "foo" or "refused".
     #[test]
     fn new_content_is_hashed_as_kubo_hashes_it() {
-        let (mut made, mut refused) = (0, 0);
+        let mut made = 0;
+        let mut refused = 0;
         for line in include_str!("hashes.txt")
             .lines()
             .filter(|line| !line.starts_with('#'))

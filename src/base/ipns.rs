@@ -93,7 +93,8 @@ impl Record {
             validity: ByteBuf::from(format!("{:.9}", draft.expires)),
             validity_type: END_OF_LIFE,
         };
-        let (signed, public) = (cbor::to_vec(&data), key.public());
+        let signed = cbor::to_vec(&data);
+        let public = key.public();
         let mut fields = generated::Record {
             pub_key: key_within(&public.to_peer_id())
                 .is_none()

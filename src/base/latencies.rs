@@ -47,7 +47,8 @@ impl Latencies {
     }
 
     pub fn percentile(&self, percent: u64) -> Duration {
-        let (rank, mut seen) = ((self.count() * percent).div_ceil(100).max(1), 0);
+        let rank = (self.count() * percent).div_ceil(100).max(1);
+        let mut seen = 0;
         let bucket = self.buckets.iter().position(|count| {
             seen += count;
             seen >= rank

@@ -31,7 +31,8 @@ impl Pace {
     /// Changes the rate, also for the bytes that have not drained yet.
     pub fn set_rate(&self, rate: u64) {
         let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let (before, now) = (self.rate.swap(rate, Ordering::Relaxed), time::now());
+        let before = self.rate.swap(rate, Ordering::Relaxed);
+        let now = time::now();
         if before != rate {
             let factor = if rate == 0 {
                 0.0
@@ -82,7 +83,8 @@ mod tests {
     #[test]
     fn a_new_rate_also_holds_for_the_bytes_that_are_waited_for() {
         for (rate, seconds) in [(1_000, 3_600), (100_000, 36), (500, 7_200), (0, 0)] {
-            let (pace, now) = (Pace::new(1_000), time::now());
+            let pace = Pace::new(1_000);
+            let now = time::now();
             pace.pass(3_600_000, now);
             pace.set_rate(rate);
             let wait = pace.free_at().saturating_duration_since(now).as_secs();

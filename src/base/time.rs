@@ -46,10 +46,8 @@ impl WallClock {
     /// Sleeps for hours. Unlike a timer, it counts the time in which the machine is suspended.
     pub(crate) async fn sleep(&self, duration: Duration) {
         const CHECK: Duration = Duration::from_secs(60);
-        let (deadline, until_ms) = (
-            timer_now() + duration,
-            self.unix_ms() + duration.as_millis() as u64,
-        );
+        let deadline = timer_now() + duration;
+        let until_ms = self.unix_ms() + duration.as_millis() as u64;
         while timer_now() < deadline && self.unix_ms() < until_ms {
             tokio::time::sleep_until(deadline.min(timer_now() + CHECK)).await;
         }

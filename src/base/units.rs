@@ -21,7 +21,8 @@ pub fn read_size(text: &str) -> Option<u64> {
     let digits = lower
         .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(lower.len());
-    let (number, unit) = (&lower[..digits], lower[digits..].trim());
+    let number = &lower[..digits];
+    let unit = lower[digits..].trim();
     let unit = match unit {
         "" => 1,
         unit => {

@@ -22,7 +22,8 @@ pub fn meant(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
         return Vec::new();
     };
     let line = |command: &&[&str]| {
-        let (before, after) = (&words[..at], &words[at + 1..]);
+        let before = &words[..at];
+        let after = &words[at + 1..];
         before
             .iter()
             .cloned()

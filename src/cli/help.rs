@@ -17,10 +17,8 @@ const SECTIONS: [Section; 6] = [
 ];
 
 pub fn by_subject(root: Command) -> Command {
-    let (header, literal) = (
-        root.get_styles().get_header(),
-        root.get_styles().get_literal(),
-    );
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
     let width = root
         .get_subcommands()
         .map(|command| command.get_name().len())
@@ -33,10 +31,8 @@ pub fn by_subject(root: Command) -> Command {
             .get_subcommands()
             .filter(|command| has(command.get_name()) && !command.is_hide_set())
         {
-            let (name, about) = (
-                command.get_name(),
-                command.get_about().cloned().unwrap_or_default(),
-            );
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             page += &format!("  {literal}{name:width$}{literal:#}  {about}\n");
         }
     }

@@ -56,7 +56,8 @@ fn listed(schema: &Value) -> String {
             .max()
             .unwrap_or(0)
     };
-    let (paths, types) = (width(|key| &key.path), width(|key| &key.types));
+    let paths = width(|key| &key.path);
+    let types = width(|key| &key.types);
     let mut out = String::new();
     for key in &keys {
         let mut line = format!("  {:paths$}  {:types$} ", key.path, key.types);
@@ -90,11 +91,10 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
         .map(String::as_str)
         .filter(|name| !required.contains(name));
     for name in required.iter().copied().chain(optional) {
-        let (value, path) = (&properties[name], format!("{path}{name}"));
-        let (items, about) = (
-            &value["items"],
-            value["description"].as_str().unwrap_or_default(),
-        );
+        let value = &properties[name];
+        let path = format!("{path}{name}");
+        let items = &value["items"];
+        let about = value["description"].as_str().unwrap_or_default();
         let mut push = |path, types| {
             keys.push(Key {
                 path,
@@ -195,10 +195,12 @@ mod tests {
 
     #[test]
     fn json_page_lists_the_keys_of_every_output_type() {
-        let (mut cli, mut all) = (Cli::command(), Vec::new());
+        let mut cli = Cli::command();
+        let mut all = Vec::new();
         cli.build();
         commands(&cli, "", &mut all);
-        let (mut tables, mut without) = (Vec::<(String, String)>::new(), Vec::new());
+        let mut tables = Vec::<(String, String)>::new();
+        let mut without = Vec::new();
         for (name, help) in all {
             match table(&help) {
                 None => without.push(format!("`{name}`")),

@@ -154,7 +154,8 @@ impl Cluster {
             tracing::warn!(%error, "the cluster's settings are read from a master again");
             MemberValues::default()
         });
-        let (member_values, tasks) = (watch::Sender::new(known), tasks.child());
+        let member_values = watch::Sender::new(known);
+        let tasks = tasks.child();
         let parts = Dependencies {
             repo,
             net,
@@ -202,7 +203,8 @@ impl Cluster {
         if switching {
             link.switching.cancel();
         }
-        let (member, cluster) = (services.clone(), Arc::downgrade(&self.inner));
+        let member = services.clone();
+        let cluster = Arc::downgrade(&self.inner);
         self.inner.parts.tasks.spawn("membership end", async move {
             tokio::select! {
                 () = member.link.removed.cancelled() => {}
@@ -224,7 +226,8 @@ impl Cluster {
         file: MemberFile,
         guard: OwnedMutexGuard<()>,
     ) -> Result<(), ClusterError> {
-        let (cluster, (done, begun)) = (self.clone(), oneshot::channel());
+        let cluster = self.clone();
+        let (done, begun) = oneshot::channel();
         self.inner
             .parts
             .tasks

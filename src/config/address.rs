@@ -125,7 +125,8 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
         return host_port(bare.split('/').next().unwrap_or(bare));
     }
     let address: Multiaddr = id_text::decode(text).map_err(|e| wrong(text, e))?;
-    let (mut host, mut port) = (None, None);
+    let mut host = None;
+    let mut port = None;
     for part in address.iter() {
         match part {
             Protocol::Ip4(ip) => host = Some(ip.to_string()),

@@ -84,7 +84,8 @@ impl Settings {
             let Some(index) = keys::position(name).filter(|_| known) else {
                 continue;
             };
-            let (key, value) = (&KEYS[index], KEYS[index].shape.value(*number));
+            let key = &KEYS[index];
+            let value = KEYS[index].shape.value(*number);
             let usable = |value: &Value| {
                 key.shape.read(&value.to_string()).is_ok() && validate(key, value).is_ok()
             };

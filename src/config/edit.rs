@@ -64,7 +64,9 @@ pub fn words(node: &Node) -> Vec<String> {
 /// Finds the value at `path`. Otherwise returns the innermost existing map on the path, its depth, and the indentation
 /// of new entries if it has none.
 fn find<'a>(root: &'a Node, path: &[&str]) -> (Option<&'a Node>, (&'a Node, usize, usize)) {
-    let (mut node, mut depth, mut indent) = (root, 0, 0);
+    let mut node = root;
+    let mut depth = 0;
+    let mut indent = 0;
     loop {
         let Content::Map { entries, .. } = &node.content else {
             return (None, (node, depth, indent));
@@ -91,7 +93,8 @@ fn find<'a>(root: &'a Node, path: &[&str]) -> (Option<&'a Node>, (&'a Node, usiz
 }
 
 fn replace(text: &str, node: &Node, value: &str) -> String {
-    let (start, end) = (node.span.start, node.span.end);
+    let start = node.span.start;
+    let end = node.span.end;
     let before = &text[..start];
     // The first item of a block list is on its own line, so the new value is indented there.
     let line = &before[before.rfind('\n').map_or(0, |at| at + 1)..];
@@ -126,10 +129,8 @@ fn insert(
         let new = nested(names, &rendered);
         return match (entries.first(), entries.last()) {
             (Some(first), Some(last)) => {
-                let (at, gap) = (
-                    last.value.span.end,
-                    &text[map.span.start + 1..first.span.start],
-                );
+                let at = last.value.span.end;
+                let gap = &text[map.span.start + 1..first.span.start];
                 let gap = if gap.trim().is_empty() && !gap.is_empty() {
                     gap
                 } else {

@@ -183,7 +183,8 @@ const SUBJECTS: &[&[Key]] = &[
 ];
 
 const COUNT: usize = {
-    let (mut count, mut subjects) = (0, SUBJECTS);
+    let mut count = 0;
+    let mut subjects = SUBJECTS;
     while let [keys, rest @ ..] = subjects {
         (count, subjects) = (count + keys.len(), rest);
     }
@@ -193,7 +194,8 @@ const COUNT: usize = {
 /// All settings, in the order of written files; settings that reset others come before these.
 pub const KEYS: &[Key] = &{
     let mut all = [const { Key::new("", "", Shape::Flag, "") }; COUNT];
-    let (mut next, mut subjects) = (0, SUBJECTS);
+    let mut next = 0;
+    let mut subjects = SUBJECTS;
     while let &[mut keys, ref later @ ..] = subjects {
         while let [key, rest @ ..] = keys {
             all[next] = Key { ..*key };

@@ -177,7 +177,8 @@ impl Settings {
             Value::Text(path) => Some(config.path(Path::new(&path), std::env::var_os("HOME"))),
             _ => None,
         };
-        let (role, join) = (config.role, config.join_addresses.clone());
+        let role = config.role;
+        let join = config.join_addresses.clone();
         let expect = self
             .get("cluster.expect")
             .number()

@@ -54,7 +54,8 @@ impl BlockSink {
     pub(super) fn new(content: &Content, options: &AddOptions) -> Self {
         let blocks = (!options.only_hash).then(|| content.repo.blocks().clone());
         let _adding = blocks.as_ref().map(Blocks::adding);
-        let (batch, in_flight) = (Vec::new(), VecDeque::new());
+        let batch = Vec::new();
+        let in_flight = VecDeque::new();
         let syncs = content.syncs || options.pin || options.hold.is_some();
         BlockSink {
             blocks,
@@ -233,7 +234,8 @@ impl Content {
         .await?;
         sink.finish().await?;
         let FileRoot { cid, size, tsize } = root;
-        let (path, attributes) = (String::new(), Attributes::default());
+        let path = String::new();
+        let attributes = Attributes::default();
         let added = Added {
             path,
             cid,

@@ -30,7 +30,8 @@ impl BlockReader {
 
     /// Fetches a block into the store until the handle is dropped. `None` as long as no block was missing.
     pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
-        let (session, source) = (self.0.unpaced_session()?, self.0.without_prefetch());
+        let session = self.0.unpaced_session()?;
+        let source = self.0.without_prefetch();
         // The reader meets every error itself.
         Some(session.spawn("fetch ahead", async move {
             drop(source.fetch_ahead(&cid).await)

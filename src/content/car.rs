@@ -89,7 +89,9 @@ impl Content {
 
     /// Starts an import of archives.
     pub fn import(&self) -> CarImport {
-        let (roots, seen, stats) = (Vec::new(), CidSet::default(), ImportStats::default());
+        let roots = Vec::new();
+        let seen = CidSet::default();
+        let stats = ImportStats::default();
         CarImport {
             content: self.clone(),
             roots,

@@ -173,7 +173,8 @@ async fn a_missing_block_fails_the_export_or_is_skipped() {
 
 #[tokio::test]
 async fn an_exported_folder_is_imported_and_pinned() {
-    let (from, to) = (fixture(), fixture());
+    let from = fixture();
+    let to = fixture();
     let big = vec![7; 3_000_000];
     let options = || AddOptions {
         pin: false,

@@ -218,7 +218,8 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
     // A request may have many paths that need no block.
     heavy::step(0).await;
 
-    let (mut cid, mut left) = (path.root, path.segments.as_slice());
+    let mut cid = path.root;
+    let mut left = path.segments.as_slice();
     'blocks: while let Some(name) = left.first() {
         match Codec::from(cid.codec()) {
             Codec::DagPb => {
@@ -232,7 +233,8 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
             }
             codec => {
                 let value = codec::decode(codec, &source.get(&cid).await?)?;
-                let (mut at, mut steps) = (&value, left);
+                let mut at = &value;
+                let mut steps = left;
                 while let Some((name, rest)) = steps.split_first() {
                     at = at.step(name).ok_or_else(|| no_entry(&cid, name))?;
                     steps = rest;

@@ -23,7 +23,8 @@ impl Content {
             .try_collect()
             .await?;
         if entries.len() > MAX_ENTRIES {
-            let (count, limit) = (entries.len() as u64, MAX_ENTRIES as u64);
+            let count = entries.len() as u64;
+            let limit = MAX_ENTRIES as u64;
             return Err(DagError::TooLarge {
                 what: "entries of a directory to list at once",
                 count,
@@ -41,7 +42,8 @@ impl Content {
         entries: &[DirEntry],
         params: &ImportParams,
     ) -> Result<(Cid, u64), ContentError> {
-        let (mut plain, mut blocks) = (DirBuilder::new(), Vec::new());
+        let mut plain = DirBuilder::new();
+        let mut blocks = Vec::new();
         entries
             .iter()
             .try_for_each(|entry| plain.add(&entry.name[..], entry.cid, entry.tsize))?;

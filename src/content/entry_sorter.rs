@@ -145,7 +145,8 @@ impl<'a> Record<'a> {
         let name_len = usize::from(u16::from_le_bytes(
             rest.get(17..HEADER_BYTES)?.try_into().ok()?,
         ));
-        let (name_at, end) = (HEADER_BYTES + cid_len, HEADER_BYTES + cid_len + name_len);
+        let name_at = HEADER_BYTES + cid_len;
+        let end = HEADER_BYTES + cid_len + name_len;
         Some(Record {
             bytes: rest.get(..end)?,
             cid: &rest[HEADER_BYTES..name_at],
@@ -208,7 +209,8 @@ impl Run {
                 if Record::at(buffer, *seen).is_none() && *at < *end {
                     buffer.drain(..*seen);
                     *seen = 0;
-                    let (kept, more) = (buffer.len(), READ_BYTES.min((*end - *at) as usize));
+                    let kept = buffer.len();
+                    let more = READ_BYTES.min((*end - *at) as usize);
                     buffer.resize(kept + more, 0);
                     file.read_exact_at(&mut buffer[kept..], *at)?;
                     *at += more as u64;

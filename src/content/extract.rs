@@ -181,8 +181,13 @@ const DIR: OFlags = OFlags::DIRECTORY
 
 impl TreeWriter {
     fn new(out: PathBuf, name: PathBuf) -> Self {
-        let (attributes, done) = (Attributes::default(), Written::default());
-        let (base, new_root, last, open, open_folders) = (None, None, None, None, Vec::new());
+        let attributes = Attributes::default();
+        let done = Written::default();
+        let base = None;
+        let new_root = None;
+        let last = None;
+        let open = None;
+        let open_folders = Vec::new();
         TreeWriter {
             out,
             name,
@@ -233,7 +238,8 @@ impl TreeWriter {
             TreeEvent::Attributes(_) | TreeEvent::Data(_) => return Ok(()),
         };
         if path.len() > MAX_DEPTH {
-            let (count, limit) = (path.len() as u64, MAX_DEPTH as u64);
+            let count = path.len() as u64;
+            let limit = MAX_DEPTH as u64;
             return Err(DagError::TooLarge {
                 what: "levels of folders",
                 count,
@@ -325,7 +331,8 @@ impl TreeWriter {
         let missing = rfs::lstat(&self.out).is_err_and(|error| error == Errno::NOENT);
         let base = match self.out.file_name().filter(|_| missing) {
             Some(name) => {
-                let (parent, name) = (self.parent()?, name.as_bytes().to_vec());
+                let parent = self.parent()?;
+                let name = name.as_bytes().to_vec();
                 let temp = temporary_name();
                 rfs::mkdirat(&parent, temp.as_str(), Mode::from_raw_mode(0o777)).map_err(fail)?;
                 let base = rfs::openat(

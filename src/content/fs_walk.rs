@@ -123,10 +123,8 @@ impl Walker {
         level.fill(&self.options, &mut self.notes)?;
         match level.names.pop() {
             Some(own) => {
-                let (path, name) = (
-                    level.path.join(&own),
-                    [&level.name[..], b"/", own.as_bytes()].concat(),
-                );
+                let path = level.path.join(&own);
+                let name = [&level.name[..], b"/", own.as_bytes()].concat();
                 self.visit(path, name).map(Some)
             }
             None => Ok(self.open.pop().map(|level| WalkEvent::DirEnd(level.name))),
@@ -169,7 +167,8 @@ impl Walker {
             fs::symlink_metadata(&path)
         }
         .map_err(fail)?;
-        let (kind, found) = (meta.file_type(), attributes(&meta));
+        let kind = meta.file_type();
+        let found = attributes(&meta);
         if kind.is_symlink() {
             let target = fs::read_link(&path).map_err(fail)?;
             Ok(WalkEvent::Symlink(
@@ -186,7 +185,8 @@ impl Walker {
                 return Err(ContentError::NeedsRecursive { path });
             }
             if self.open.len() + 1 >= MAX_DEPTH {
-                let (count, limit) = (self.open.len() as u64 + 2, MAX_DEPTH as u64);
+                let count = self.open.len() as u64 + 2;
+                let limit = MAX_DEPTH as u64;
                 return Err(DagError::TooLarge {
                     what: "levels of folders",
                     count,

@@ -194,7 +194,8 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
 async fn nested_file_bombs_are_read_only_in_the_requested_range() {
     let fixture = fixture();
     let content = &fixture.content;
-    let (mut below, mut size) = (raw(content, b"0123456789").await, 10u64);
+    let mut below = raw(content, b"0123456789").await;
+    let mut size = 10u64;
     // Almost 3 exabytes in 9 blocks.
     for wide in [174, 174, 174, 174, 174, 174, 174, 60] {
         below = file(content, &vec![(below, size); wide]).await;
@@ -269,7 +270,8 @@ async fn empty_chunks_are_not_read() {
 async fn a_repeated_wide_node_costs_only_its_bytes() {
     let fixture = fixture();
     let content = &fixture.content;
-    let (empty, byte) = (raw(content, b"").await, raw(content, b"x").await);
+    let empty = raw(content, b"").await;
+    let byte = raw(content, b"x").await;
     let mut parts = vec![(empty, 0); 20_000];
     parts.push((byte, 1));
     let part = file(content, &parts).await;
@@ -331,7 +333,8 @@ async fn too_many_queued_links_are_refused() {
 async fn an_overlong_name_hides_no_other_entry() {
     let fixture = fixture();
     let content = &fixture.content;
-    let (leaf, long) = (raw(content, b"x").await, "n".repeat(300));
+    let leaf = raw(content, b"x").await;
+    let long = "n".repeat(300);
     let plain = directory(content, vec![link(leaf, &*long, 1), link(leaf, "short", 1)]).await;
     let mut slots = [&*long, "short"].map(|name| {
         (
@@ -521,7 +524,8 @@ async fn shards_too_deep_or_with_a_name_twice_are_refused() {
 async fn duplicate_names_are_refused_by_all_directory_readers() {
     let fixture = fixture();
     let content = &fixture.content;
-    let (file, away) = (raw(content, b"x").await, directory(content, vec![]).await);
+    let file = raw(content, b"x").await;
+    let away = directory(content, vec![]).await;
     let target = node(
         content,
         UnixFs {
@@ -611,10 +615,8 @@ async fn symbolic_links_are_never_followed() {
 async fn wrong_declared_sizes_are_found() {
     let fixture = fixture();
     let content = &fixture.content;
-    let (ten, five) = (
-        raw(content, b"0123456789").await,
-        raw(content, b"abcde").await,
-    );
+    let ten = raw(content, b"0123456789").await;
+    let five = raw(content, b"abcde").await;
     let honest = file(content, &[(ten, 10), (five, 5)]).await;
     for (case, parts) in [
         ("longer", vec![(ten, 11), (five, 5)]),

@@ -25,7 +25,8 @@ impl IgnoreRules {
     /// Parses rules, one a line. Also returns the lines that can match no name: invalid patterns, and those with a
     /// slash except at the start or next to a leading or trailing `**`. Kubo drops these silently.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> (Self, Vec<String>) {
-        let (mut rules, mut invalid) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut invalid = Vec::new();
         for line in lines {
             let text = line.trim_end_matches('\r');
             if text.starts_with('#') || text.trim_matches(' ').is_empty() {

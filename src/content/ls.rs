@@ -83,7 +83,8 @@ impl Content {
         let mut all = Vec::new();
         while let Some(entry) = entries.try_next().await? {
             if all.len() == MAX_ENTRIES {
-                let (count, limit) = (all.len() as u64 + 1, MAX_ENTRIES as u64);
+                let count = all.len() as u64 + 1;
+                let limit = MAX_ENTRIES as u64;
                 return Err(DagError::TooLarge {
                     what: "entries of a directory to list at once",
                     count,
@@ -108,7 +109,8 @@ impl Content {
         path: impl Into<DagPath>,
         options: LsOptions,
     ) -> BoxStream<'static, Result<LsEntry, ContentError>> {
-        let (path, content) = (path.into(), self.clone());
+        let path = path.into();
+        let content = self.clone();
         channel_stream(QUEUE, move |sender| async move {
             let source = &content.source(path.root).caching();
             let root = resolve(source, &path).await?;

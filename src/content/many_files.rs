@@ -36,7 +36,8 @@ impl Content {
     ) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
         let content = self.clone();
         channel_stream(2, move |sender| async move {
-            let (mut folders, mut page) = (vec![(String::new(), root)], Vec::new());
+            let mut folders = vec![(String::new(), root)];
+            let mut page = Vec::new();
             while let Some((prefix, folder)) = folders.pop() {
                 let mut entries = content.ls_stream(folder, LsOptions::default());
                 while let Some(mut entry) = entries.try_next().await? {

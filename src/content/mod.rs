@@ -144,12 +144,12 @@ pub struct Content {
 impl Content {
     /// Content over a repo. Without an exchange it works offline, without routing nothing is announced.
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
-        let (files, collection_lock, sweep_lock) = (
-            Arc::new(mfs::TreeState::new()),
-            gc::CollectionLock::default(),
-            gc::SweepLock::default(),
-        );
-        let (timeout, max_supplied_bytes, request) = (DEFAULT_TIMEOUT, MAX_MADE_BLOCK_BYTES, None);
+        let files = Arc::new(mfs::TreeState::new());
+        let collection_lock = gc::CollectionLock::default();
+        let sweep_lock = gc::SweepLock::default();
+        let timeout = DEFAULT_TIMEOUT;
+        let max_supplied_bytes = MAX_MADE_BLOCK_BYTES;
+        let request = None;
         Content {
             repo,
             exchange,

@@ -130,7 +130,9 @@ impl ContentFile {
         range: Range<u64>,
         window: u64,
     ) -> BoxStream<'static, Result<Bytes, ContentError>> {
-        let (source, cid, body) = (self.source.clone(), self.cid, self.body.clone());
+        let source = self.source.clone();
+        let cid = self.cid;
+        let body = self.body.clone();
         channel_stream(4, move |sender| async move {
             send_range(&source, cid, body, range, window, &sender).await
         })

@@ -135,7 +135,8 @@ impl Content {
     /// Fetches a block, and tells whether it links to others. It also fetches the way to its last leaf, which a partial copy
     /// is most likely to lack.
     pub(crate) async fn has_links(&self, cid: &Cid) -> Result<bool, ContentError> {
-        let (source, mut block) = (self.source(*cid), *cid);
+        let source = self.source(*cid);
+        let mut block = *cid;
         for _ in 0..SAMPLED_DEPTH {
             source.claim(&block).await?;
             let Some(last) = source.links(&block).await?.pop() else {
@@ -199,7 +200,8 @@ impl Content {
         let content = self.clone();
         channel_stream(256, move |sender| async move {
             let indirect = matches!(filter, PinFilter::All | PinFilter::Only(PinType::Indirect));
-            let (mut pin_pages, mut seen) = (content.pin_pages(), CidSet::default());
+            let mut pin_pages = content.pin_pages();
+            let mut seen = CidSet::default();
             while let Some(page) = pin_pages.try_next().await? {
                 for pin in page {
                     if indirect {

@@ -53,10 +53,8 @@ async fn pins_are_filtered_by_type() {
             .map(|pin| pin.map(|pin| (pin.kind, pin.via)))
             .collect()
     };
-    let (recursive, direct) = (
-        Some((PinType::Recursive, None)),
-        Some((PinType::Direct, None)),
-    );
+    let recursive = Some((PinType::Recursive, None));
+    let direct = Some((PinType::Direct, None));
     let below = Some((PinType::Indirect, Some(root)));
     assert_eq!(
         how(PinFilter::All).await,
@@ -120,7 +118,8 @@ async fn an_update_visits_only_changed_subtrees_and_fails_atomically() {
         .cid;
     data[300_000] ^= 1;
     let to = content.add_bytes(data, unpinned()).await.unwrap().cid;
-    let (before, after) = (links(content, &from).await, links(content, &to).await);
+    let before = links(content, &from).await;
+    let after = links(content, &to).await;
     let changed: Vec<_> = before.iter().zip(&after).filter(|(a, b)| a != b).collect();
     assert_eq!((before.len(), changed.len()), (4, 1));
 
@@ -236,11 +235,9 @@ async fn verification_lists_missing_blocks_per_pin() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_that_is_missing_in_a_wide_window_fails_the_pin() {
     let fixture = fixture();
-    let (content, params, mut entries) = (
-        &fixture.content,
-        crate::dag::ImportParams::default(),
-        Vec::new(),
-    );
+    let content = &fixture.content;
+    let params = crate::dag::ImportParams::default();
+    let mut entries = Vec::new();
     for number in 0..400u32 {
         let block =
             crate::base::Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec())

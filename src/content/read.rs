@@ -94,7 +94,8 @@ impl Content {
         path: impl Into<DagPath>,
         range: Option<Range<u64>>,
     ) -> BoxStream<'static, Result<Bytes, ContentError>> {
-        let (path, content) = (path.into(), self.clone());
+        let path = path.into();
+        let content = self.clone();
         channel_stream(4, move |sender| async move {
             content
                 .open(path)
@@ -189,7 +190,8 @@ pub(super) async fn node(
     let mut found = sharded_entries(source, *cid, bytes)?;
     while let Some(entry) = found.try_next().await? {
         if list.len() == MAX_ENTRIES {
-            let (count, limit) = (list.len() as u64 + 1, MAX_ENTRIES as u64);
+            let count = list.len() as u64 + 1;
+            let limit = MAX_ENTRIES as u64;
             return Err(DagError::TooLarge {
                 what: "entries of a sharded directory",
                 count,
@@ -242,7 +244,8 @@ fn shard_entries(
     slots: Vec<usize>,
 ) -> Result<Entries, ContentError> {
     if slots.len() as u64 >= MAX_SHARD_LEVELS {
-        let (count, limit) = (slots.len() as u64 + 1, MAX_SHARD_LEVELS);
+        let count = slots.len() as u64 + 1;
+        let limit = MAX_SHARD_LEVELS;
         return Err(DagError::TooLarge {
             what: "levels of a sharded directory",
             count,
@@ -253,7 +256,8 @@ fn shard_entries(
     shard.check_places(&cid, &slots)?;
     let fanout = shard.fanout();
     let open = move |(number, slot): (usize, Slot)| {
-        let (source, mut slots) = (source.clone(), slots.clone());
+        let source = source.clone();
+        let mut slots = slots.clone();
         async move {
             let cid = match slot {
                 Slot::Entry(entry) => return Ok(stream::iter([Ok(entry)]).boxed()),

@@ -190,7 +190,8 @@ impl RefsWalk<'_> {
 
     /// The links of a block. Without `deeper` the result is empty, and the block is only fetched if missing.
     fn request_links(&self, cid: Cid, deeper: bool) -> ReadAhead<Links> {
-        let (source, names) = (self.source.clone(), self.options.names);
+        let source = self.source.clone();
+        let names = self.options.names;
         ReadAhead::start(async move {
             if deeper {
                 return links(source, cid, names).await;

@@ -375,7 +375,8 @@ impl TarReader {
                     )));
                 }
                 State::Extension(kind, size) => {
-                    let (kind, size) = (*kind, *size);
+                    let kind = *kind;
+                    let size = *size;
                     if (self.input.len() as u64) < size {
                         return Ok(None);
                     }
@@ -443,7 +444,8 @@ impl TarReader {
         }
         let extension = std::mem::take(&mut self.pax);
         let path = extension.path.unwrap_or_else(|| {
-            let (prefix, name) = (text(&record[345..500]), text(&record[..100]));
+            let prefix = text(&record[345..500]);
+            let name = text(&record[..100]);
             let ustar = &record[257..262] == b"ustar" && !prefix.is_empty();
             if ustar {
                 [prefix, b"/", name].concat()
@@ -623,10 +625,8 @@ mod tests {
     }
 
     fn written(events: impl IntoIterator<Item = TreeEvent>) -> Vec<u8> {
-        let (mut writer, mut out) = (
-            TarWriter::new(b"root", TarMetadata::Recorded),
-            BytesMut::new(),
-        );
+        let mut writer = TarWriter::new(b"root", TarMetadata::Recorded);
+        let mut out = BytesMut::new();
         for event in events {
             if let Some(large) = writer.write(event, &mut out) {
                 out.extend_from_slice(&large);
@@ -670,7 +670,8 @@ mod tests {
                 now: 7,
                 ..TarWriter::new(b"root", metadata)
             };
-            let (mut first, mut next) = (BytesMut::new(), BytesMut::new());
+            let mut first = BytesMut::new();
+            let mut next = BytesMut::new();
             assert_eq!(
                 writer.write(TreeEvent::Attributes(attributes), &mut first),
                 None

@@ -536,7 +536,8 @@ async fn a_new_output_folder_appears_atomically() {
     );
     // It does not exist during the write; a folder created meanwhile is not replaced.
     let parts = [folder("a"), file("a/b", "new")].concat_results();
-    let (target, beside) = (out.clone(), dir.path().to_owned());
+    let target = out.clone();
+    let beside = dir.path().to_owned();
     let taken = stream::iter([root()].into_iter().chain(parts)).chain(stream::once(async move {
         while fs::read_dir(&beside).unwrap().count() == 0 {
             tokio::task::yield_now().await;

@@ -88,7 +88,9 @@ impl TreeAdder {
         options.params.validate()?;
         let sink = BlockSink::new(content, &options);
         let params = Arc::new(options.params.clone());
-        let (root, roots, content) = (OpenFolder::default(), BTreeMap::new(), content.clone());
+        let root = OpenFolder::default();
+        let roots = BTreeMap::new();
+        let content = content.clone();
         let unreported = Vec::new();
         Ok(TreeAdder {
             content,
@@ -234,7 +236,8 @@ impl TreeAdder {
                 return Err(clash(names));
             }
             if self.roots.len() > MAX_ROOTS {
-                let (count, limit) = (self.roots.len() as u64, MAX_ROOTS as u64);
+                let count = self.roots.len() as u64;
+                let limit = MAX_ROOTS as u64;
                 return Err(DagError::TooLarge {
                     what: "items with no folder around them",
                     count,
@@ -373,10 +376,12 @@ impl TreeAdder {
             params.directory_bytes(&attributes).saturating_add(bytes),
             count,
         );
-        let (entries_bytes, small) = (entries.payload(), entries.payload() <= INLINE_BUILD_BYTES);
+        let entries_bytes = entries.payload();
+        let small = entries.payload() <= INLINE_BUILD_BYTES;
         let sorted = entries.sorted(self.spill.as_ref()).map_err(fail)?;
         if !sharded {
-            let (size, limit) = (entries_bytes, MAX_MADE_BLOCK_BYTES as u64);
+            let size = entries_bytes;
+            let limit = MAX_MADE_BLOCK_BYTES as u64;
             if size > limit {
                 return Err(DagError::TooLarge {
                     what: "bytes in a directory that is not sharded",
@@ -536,7 +541,8 @@ fn split(path: &[u8]) -> Result<Vec<Vec<u8>>, ContentError> {
         .into());
     }
     if names.len() > MAX_DEPTH {
-        let (count, limit) = (names.len() as u64, MAX_DEPTH as u64);
+        let count = names.len() as u64;
+        let limit = MAX_DEPTH as u64;
         return Err(DagError::TooLarge {
             what: "levels of folders",
             count,

@@ -82,7 +82,8 @@ impl Content {
                     }
                 }
             };
-            let (damaged, mut gives_up) = (report.damaged.len() as u64, repair != Repair::Nothing);
+            let damaged = report.damaged.len() as u64;
+            let mut gives_up = repair != Repair::Nothing;
             for damage in report.damaged {
                 let fault = content.repair(damage, repair, drop).await?;
                 // A block that was not found can be healed later.

@@ -212,7 +212,8 @@ impl CarReader {
                 }
                 let mut head = self.take(HEADER_V2_BYTES);
                 head.advance(16);
-                let (data_offset, data_bytes) = (head.get_u64_le(), head.get_u64_le());
+                let data_offset = head.get_u64_le();
+                let data_bytes = head.get_u64_le();
                 let skip = data_offset.checked_sub(self.offset).ok_or_else(|| {
                     self.bad(format!(
                         "the data is said to begin inside the header, at {data_offset}"
@@ -324,7 +325,8 @@ fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
         return Err("the header has trailing bytes".into());
     }
     let fields = value.into_map().map_err(|_| "the header is not a map")?;
-    let (mut version, mut roots) = (None, Vec::new());
+    let mut version = None;
+    let mut roots = Vec::new();
     for (key, value) in fields {
         match (key.as_text(), value) {
             (Some("version"), Value::Integer(number)) => version = Some(i128::from(number)),
@@ -372,7 +374,8 @@ mod tests {
 
     fn read(bytes: &[u8], piece: usize) -> Result<(Vec<Cid>, Vec<Block>), DagError> {
         let mut reader = CarReader::new();
-        let (mut roots, mut blocks) = (Vec::new(), Vec::new());
+        let mut roots = Vec::new();
+        let mut blocks = Vec::new();
         for piece in bytes.chunks(piece.max(1)) {
             reader.feed(Bytes::copy_from_slice(piece))?;
             while let Some(item) = reader.next_item() {
@@ -442,10 +445,8 @@ mod tests {
             let (roots, blocks) = load(good).unwrap_or_else(|e| panic!("{good}: {e}"));
             assert!(!roots.is_empty() && !blocks.is_empty(), "{good}");
         }
-        let (v1, v2) = (
-            load("sample-v1.car").unwrap(),
-            load("sample-wrapped-v2.car").unwrap(),
-        );
+        let v1 = load("sample-v1.car").unwrap();
+        let v2 = load("sample-wrapped-v2.car").unwrap();
         assert_eq!(v1, v2, "a wrapped archive holds the same");
         for bad in [
             "badheaderlength.car",

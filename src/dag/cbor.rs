@@ -13,7 +13,8 @@ const CODEC: &str = "dag-cbor";
 pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     let err = |reason: &str| DagError::malformed(CODEC, reason);
     if bytes.len() > MAX_BLOCK_BYTES {
-        let (count, limit) = (bytes.len() as u64, MAX_BLOCK_BYTES as u64);
+        let count = bytes.len() as u64;
+        let limit = MAX_BLOCK_BYTES as u64;
         return Err(DagError::TooLarge {
             what: "bytes in a dag-cbor block",
             count,
@@ -61,7 +62,8 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
                 };
                 cids.push(cid);
                 if cids.len() > MAX_LINKS {
-                    let (count, limit) = (cids.len() as u64, MAX_LINKS as u64);
+                    let count = cids.len() as u64;
+                    let limit = MAX_LINKS as u64;
                     return Err(DagError::TooLarge {
                         what: "links in a dag-cbor block",
                         count,

@@ -57,7 +57,8 @@ struct Tables {
 }
 
 static TABLES: LazyLock<Tables> = LazyLock::new(|| {
-    let (mut leaving, mut reducing) = ([0; 256], [0; 256]);
+    let mut leaving = [0; 256];
+    let mut reducing = [0; 256];
     for byte in 0..256u64 {
         let mut value = reduce(byte);
         for _ in 1..RABIN_WINDOW {

@@ -219,7 +219,8 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
         }
     };
     let version = u64::from(cid.version());
-    let (codec, hash) = (cid.codec(), cid.hash());
+    let codec = cid.codec();
+    let hash = cid.hash();
     let mut out = String::new();
     let mut chars = format.chars();
     while let Some(c) = chars.next() {
@@ -246,7 +247,8 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
             's' if version == 0 => out.push_str(&cid.to_string()),
             's' | 'S' => out.push_str(&encode(&cid.to_bytes(), kind == 'S')),
             'P' => {
-                let (codec, name) = (codec_name(codec), hash_name(hash.code()));
+                let codec = codec_name(codec);
+                let name = hash_name(hash.code());
                 out.push_str(&format!(
                     "cidv{version}-{codec}-{name}-{}",
                     hash.digest().len()

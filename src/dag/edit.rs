@@ -499,7 +499,8 @@ impl Measure {
     ) -> Result<(), DagError> {
         self.seen += 1;
         if self.seen + self.waiting.len() > MAX_MEASURED {
-            let (count, limit) = ((self.seen + self.waiting.len()) as u64, MAX_MEASURED as u64);
+            let count = (self.seen + self.waiting.len()) as u64;
+            let limit = MAX_MEASURED as u64;
             return Err(DagError::TooLarge {
                 what: "shards of a directory that is measured",
                 count,
@@ -690,7 +691,8 @@ mod tests {
     #[ignore = "slow; .ci/run slow runs it"]
     fn a_change_of_a_large_directory_reads_only_its_way() {
         let params = ImportParams::default();
-        let (mut store, mut model) = (Store::new(), BTreeMap::new());
+        let mut store = Store::new();
+        let mut model = BTreeMap::new();
         for n in 0..50_000u64 {
             model.insert(format!("file-{n}").into_bytes(), (cid(n, true), n));
         }

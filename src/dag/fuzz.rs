@@ -19,7 +19,8 @@ use crate::base::{Block, Cid, Codec, Hash, cid, fuzz::Input};
 /// CAR: the result does not depend on the pieces of input, and the items survive a round trip.
 pub fn car(data: &[u8]) {
     let read = |bytes: &[u8], piece: usize| -> Result<Vec<Item>, DagError> {
-        let (mut reader, mut items) = (CarReader::new(), Vec::new());
+        let mut reader = CarReader::new();
+        let mut items = Vec::new();
         for part in bytes.chunks(piece) {
             reader.feed(Bytes::copy_from_slice(part))?;
             items.extend(std::iter::from_fn(|| reader.next_item()));
@@ -58,7 +59,8 @@ pub fn car(data: &[u8]) {
 /// DAG-PB: the three decoders agree, and nodes survive a round trip.
 pub fn dag_pb(data: &[u8]) {
     let node = PbNode::decode(data);
-    let (cids, value) = (pb::link_cids(data), codec::decode(Codec::DagPb, data));
+    let cids = pb::link_cids(data);
+    let value = codec::decode(Codec::DagPb, data);
     assert_eq!((node.is_ok(), node.is_ok()), (cids.is_ok(), value.is_ok()));
     let (Ok(node), Ok(cids), Ok(value)) = (node, cids, value) else {
         return;
@@ -186,7 +188,8 @@ pub fn file(data: &[u8]) {
                 let Some(at) = usize::from(input.byte()).checked_rem(blocks.len()) else {
                     break;
                 };
-                let (cid, lie) = (blocks[at].0, kind & 8 != 0);
+                let cid = blocks[at].0;
+                let lie = kind & 8 != 0;
                 let said = match &files[at] {
                     Some(file) if !lie => file.len() as u64,
                     _ => u64::from(input.short()) << (input.byte() % 48),

@@ -257,7 +257,8 @@ impl ImportParams {
     /// Builds a DAG-PB block of an encoded node.
     pub fn pb_block(&self, data: Vec<u8>) -> Result<Block, DagError> {
         if data.len() > MAX_MADE_BLOCK_BYTES {
-            let (count, limit) = (data.len() as u64, MAX_MADE_BLOCK_BYTES as u64);
+            let count = data.len() as u64;
+            let limit = MAX_MADE_BLOCK_BYTES as u64;
             return Err(DagError::TooLarge {
                 what: "bytes in a node that other peers are to accept",
                 count,
@@ -290,7 +291,8 @@ impl ImportParams {
 
     /// The estimated size of a directory entry, in bytes.
     pub fn entry_bytes(&self, name: &[u8], cid: &Cid, tsize: u64) -> u64 {
-        let (cid, name) = (cid.encoded_len() as u64, name.len() as u64);
+        let cid = cid.encoded_len() as u64;
+        let name = name.len() as u64;
         match self.size_estimation {
             SizeEstimation::Links => name + cid,
             SizeEstimation::Block => {

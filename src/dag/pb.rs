@@ -79,10 +79,8 @@ impl PbNode {
     pub fn decode_shared(bytes: &Bytes) -> Result<Self, DagError> {
         let mut node = PbNode::default();
         let data = walk(bytes, |link| {
-            let (name, tsize) = (
-                link.name.unwrap_or_default().to_vec(),
-                link.tsize.unwrap_or(0),
-            );
+            let name = link.name.unwrap_or_default().to_vec();
+            let tsize = link.tsize.unwrap_or(0);
             node.links.push(PbLink {
                 cid: link.cid,
                 name,
@@ -116,7 +114,9 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
 
 /// The mean size of the chunks that a file's node links to, by its own account; `None` for other nodes.
 pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
-    let (mut links, mut total, mut named) = (0, 0u64, false);
+    let mut links = 0;
+    let mut total = 0u64;
+    let mut named = false;
     let each = |link: RawLink| {
         (links, total) = (links + 1, total.saturating_add(link.tsize.unwrap_or(0)));
         named |= link.name.is_some_and(|name| !name.is_empty());
@@ -142,7 +142,8 @@ pub(crate) fn walk<'a>(
     mut each: impl FnMut(RawLink<'a>),
 ) -> Result<Option<&'a [u8]>, DagError> {
     if bytes.len() > MAX_BLOCK_BYTES {
-        let (count, limit) = (bytes.len() as u64, MAX_BLOCK_BYTES as u64);
+        let count = bytes.len() as u64;
+        let limit = MAX_BLOCK_BYTES as u64;
         return Err(DagError::TooLarge {
             what: "bytes in a dag-pb node",
             count,
@@ -183,7 +184,9 @@ pub(crate) fn walk<'a>(
 
 fn link(bytes: &[u8]) -> Result<RawLink<'_>, DagError> {
     let mut reader = Reader::new(CODEC, bytes);
-    let (mut cid, mut name, mut tsize) = (None, None, None);
+    let mut cid = None;
+    let mut name = None;
+    let mut tsize = None;
     while let Some((field, value)) = reader.next()? {
         match (field, value) {
             (1, Value::Bytes(bytes)) if cid.is_none() && name.is_none() && tsize.is_none() => {

@@ -263,7 +263,8 @@ impl FileReader {
     pub fn needs(&mut self) -> Vec<Cid> {
         let mut out: Vec<Cid> = Vec::new();
         let mut pending: Vec<Cid> = Vec::new();
-        let (mut ahead, mut blocks) = (0u64, 0);
+        let mut ahead = 0u64;
+        let mut blocks = 0;
         for part in &mut self.parts {
             if ahead >= self.window_bytes || blocks >= MAX_AHEAD_BLOCKS {
                 break;
@@ -323,7 +324,9 @@ impl FileReader {
                 at += 1;
                 continue;
             }
-            let (size, offset, depth) = (*size, *offset, *depth);
+            let size = *size;
+            let offset = *offset;
+            let depth = *depth;
             let node = match &decoded {
                 Some(node) => node,
                 None => decoded.insert(file_node(cid, bytes)?),

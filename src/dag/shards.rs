@@ -81,7 +81,8 @@ impl ShardBuilder {
         let fanout = self.params.hamt_fanout;
         let mut level = 0;
         loop {
-            let (one, other) = (slot_at(one, fanout, level)?, slot_at(other, fanout, level)?);
+            let one = slot_at(one, fanout, level)?;
+            let other = slot_at(other, fanout, level)?;
             if one != other {
                 return Some(level);
             }

@@ -93,7 +93,9 @@ pub struct UnixFs {
 impl UnixFs {
     /// A message with only a type.
     pub fn new(kind: DataType) -> Self {
-        let (data, filesize, blocksizes) = (None, None, Vec::new());
+        let data = None;
+        let filesize = None;
+        let blocksizes = Vec::new();
         UnixFs {
             kind,
             data,
@@ -204,7 +206,8 @@ impl UnixFs {
                 _ => return Err(reader.err(format!("field {field} has the wrong type"))),
             }
             if out.blocksizes.len() > MAX_LINKS {
-                let (count, limit) = (out.blocksizes.len() as u64, MAX_LINKS as u64);
+                let count = out.blocksizes.len() as u64;
+                let limit = MAX_LINKS as u64;
                 return Err(DagError::TooLarge {
                     what: "block sizes in a unixfs node",
                     count,
@@ -234,7 +237,8 @@ fn unpack(packed: &[u8], into: &mut Vec<u64>) -> Result<(), DagError> {
 
 fn mtime(bytes: &[u8]) -> Result<(i64, u32), DagError> {
     let mut reader = Reader::new(CODEC, bytes);
-    let (mut seconds, mut nanos) = (None, 0u32);
+    let mut seconds = None;
+    let mut nanos = 0u32;
     while let Some((field, value)) = reader.next()? {
         match (field, value) {
             (1, Value::Varint(number)) => seconds = Some(number as i64),

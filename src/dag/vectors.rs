@@ -112,10 +112,8 @@ fn ipip_499_files_v0_2015() {
 fn ipip_499_full_nodes_v0_2015() {
     let params = ImportParams::default();
     let mut stream = Keystream::new("v0-seed");
-    let (mut full, mut over) = (
-        TreeBuilder::new(params.clone()).unwrap(),
-        TreeBuilder::new(params.clone()).unwrap(),
-    );
+    let mut full = TreeBuilder::new(params.clone()).unwrap();
+    let mut over = TreeBuilder::new(params.clone()).unwrap();
     for _ in 0..174 {
         let (_, root) = leaf(&params, stream.take(262_144).into()).unwrap();
         assert!(full.push(root).unwrap().is_empty());
@@ -123,7 +121,8 @@ fn ipip_499_full_nodes_v0_2015() {
     }
     over.push(leaf(&params, stream.take(1).into()).unwrap().1)
         .unwrap();
-    let (full, over) = (full.finish(NONE).unwrap().1, over.finish(NONE).unwrap().1);
+    let full = full.finish(NONE).unwrap().1;
+    let over = over.finish(NONE).unwrap().1;
     assert_eq!(
         full.cid.to_string(),
         "QmUbBALi174SnogsUzLpYbD4xPiBSFANF4iztWCsHbMKh2"
@@ -508,7 +507,8 @@ fn read_ahead_does_not_make_a_file_of_many_small_leaves_too_wide() {
     let leaf = Block::new(Codec::Raw, Hash::Sha2_256, &b"x"[..]).unwrap();
     let inner = file_block(&[(*leaf.cid(), 1); 1024], 1024);
     let root = file_block(&[(*inner.cid(), 1024); 256], 256 * 1024);
-    let (mut reader, mut read) = (FileReader::new(*root.cid()), 0);
+    let mut reader = FileReader::new(*root.cid());
+    let mut read = 0;
     while !reader.is_done() {
         let needs = reader.needs();
         assert!(!needs.is_empty());
@@ -556,7 +556,9 @@ fn published_blocks_are_read_and_written_alike() {
     let Some(dir) = published("codec") else {
         return;
     };
-    let (mut pb_blocks, mut rewritten, mut cbor_links) = (0, 0, 0);
+    let mut pb_blocks = 0;
+    let mut rewritten = 0;
+    let mut cbor_links = 0;
     let cases = std::fs::read_dir(dir.join("fixtures"))
         .unwrap()
         .map(|case| case.unwrap().path());

@@ -16,8 +16,9 @@ enum Level {
 
 /// Checks a header; returns the status of the list's rules.
 pub(super) fn parse(text: &str) -> Result<u16, String> {
-    let (mut parser, mut levels, mut status) =
-        (Parser::new_from_str(text), Vec::new(), DEFAULT_STATUS);
+    let mut parser = Parser::new_from_str(text);
+    let mut levels = Vec::new();
+    let mut status = DEFAULT_STATUS;
     while let Some(next) = parser.next_event() {
         let (event, _) =
             next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;

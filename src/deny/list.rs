@@ -24,7 +24,8 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn read(file: impl Read) -> io::Result<List> {
-        let (mut file, mut start) = (file.take(MAX_FILE_BYTES), Vec::new());
+        let mut file = file.take(MAX_FILE_BYTES);
+        let mut start = Vec::new();
         file.by_ref()
             .take(MAX_HEADER_BYTES)
             .read_to_end(&mut start)?;
@@ -40,7 +41,8 @@ impl List {
         }
         let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
         let (header_lines, status) = read_header(start)?;
-        let (mut list, mut line) = (List::default(), Vec::new());
+        let mut list = List::default();
+        let mut line = Vec::new();
         let mut lines = BufReader::new(start.chain(&mut file));
         for number in 1.. {
             line.clear();

@@ -105,7 +105,8 @@ impl DenyList {
 
     /// Reads the files that have changed.
     pub(crate) async fn reload(&self) {
-        let (inner, known) = (self.0.clone(), self.files());
+        let inner = self.0.clone();
+        let known = self.files();
         let reloading = spawn_blocking(move || {
             let files = files::scan(&inner.folders, &known);
             let has_rules = files.iter().any(|file| file.rules() > 0);

@@ -25,7 +25,8 @@ async fn list(text: impl AsRef<[u8]>) -> Result<DenyList, Unreadable> {
 /// The status for `ROOT/PATH`; 200 if it is allowed.
 fn status(lists: &DenyList, path: &str) -> u16 {
     let parts: Vec<String> = path.split('/').map(Into::into).collect();
-    let (cid, key) = (cid::parse(&parts[0]), parts[0].parse());
+    let cid = cid::parse(&parts[0]);
+    let key = parts[0].parse();
     let root = cid
         .as_ref()
         .map(Root::Cid)

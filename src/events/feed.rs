@@ -150,8 +150,10 @@ async fn accept(net: &Net, cluster: &Cluster) {
     let mut inbound = net
         .streams()
         .accept(&[PROTOCOL], Class::Bulk, MAX_HANDSHAKES);
-    let (mut handshakes, mut latest) = (FuturesUnordered::new(), VecDeque::<AbortHandle>::new());
-    let (mut feeds, mut members) = (FuturesUnordered::new(), HashMap::new());
+    let mut handshakes = FuturesUnordered::new();
+    let mut latest = VecDeque::<AbortHandle>::new();
+    let mut feeds = FuturesUnordered::new();
+    let mut members = HashMap::new();
     loop {
         tokio::select! {
             next = inbound.recv() => {
@@ -190,10 +192,8 @@ async fn admit(
 
 /// Ends when the member is gone, too slow, or no member any more.
 async fn send(cluster: &Cluster, certificate: Certificate, mut stream: Stream) -> Option<()> {
-    let (mut changes, mut next) = (
-        pin!(cluster.changes()?.ready_chunks(BATCH)),
-        Vec::<Notice>::new(),
-    );
+    let mut changes = pin!(cluster.changes()?.ready_chunks(BATCH));
+    let mut next = Vec::<Notice>::new();
     let mut heartbeats = tokio::time::interval(HEARTBEAT);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -17,7 +17,8 @@ pub struct Members {
 }
 
 pub fn notice(kind: &str, peer: &PeerId, role: Role, state: Option<&String>) -> Notice {
-    let (peer, role) = (Some(peer.to_string()), Some(role.to_string()));
+    let peer = Some(peer.to_string());
+    let role = Some(role.to_string());
     Notice::new(
         Topic::Members,
         kind,
@@ -32,7 +33,8 @@ pub fn notice(kind: &str, peer: &PeerId, role: Role, state: Option<&String>) -> 
 
 impl Members {
     pub fn update(&mut self, status: ClusterStatus) -> Vec<Notice> {
-        let (mut earlier, mut out) = (std::mem::take(&mut self.members), Vec::new());
+        let mut earlier = std::mem::take(&mut self.members);
+        let mut out = Vec::new();
         for member in status.members {
             let now = (member.role, member.state);
             match earlier.remove(&member.peer) {

@@ -147,7 +147,8 @@ impl Sources {
             };
             return changes.for_each(report).await;
         }
-        let (began, mut is_interrupted) = (time::now(), false);
+        let began = time::now();
+        let mut is_interrupted = false;
         loop {
             for master in self.cluster.master_peers() {
                 let Some(mut stream) = feed::open(&self.net, &self.cluster, master).await else {
@@ -172,7 +173,8 @@ impl Sources {
     }
 
     async fn members(&self, mut starting: Starting, changed: &Notify) {
-        let (began, mut members) = (time::now(), Members::default());
+        let began = time::now();
+        let mut members = Members::default();
         loop {
             if let Ok(status) = self.cluster.status().await {
                 let rest = PAUSE_PER_MEMBER * status.members.len() as u32;

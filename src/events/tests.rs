@@ -43,10 +43,8 @@ async fn subscribe(events: &Events, topics: &[Topic], after: Option<u64>) -> Rea
 #[tokio::test(start_paused = true)]
 async fn a_slow_reader_is_told_what_it_missed_and_others_miss_nothing() {
     let events = hub();
-    let (mut slow, mut fast) = (
-        subscribe(&events, &[], None).await,
-        subscribe(&events, &[Topic::Tasks], None).await,
-    );
+    let mut slow = subscribe(&events, &[], None).await;
+    let mut fast = subscribe(&events, &[Topic::Tasks], None).await;
     publish(&events, Topic::Alerts, "rare");
     for number in 0..KEPT + 7 {
         publish(&events, Topic::Tasks, number);
@@ -130,11 +128,10 @@ async fn start(folder: &tempfile::TempDir, tasks: &Tasks) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_feeds_members_only_and_only_until_they_leave() {
-    let (folders, tasks) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Tasks::new());
-    let (master, member) = (
-        &start(&folders[0], &tasks).await,
-        &start(&folders[1], &tasks).await,
-    );
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let tasks = Tasks::new();
+    let master = &start(&folders[0], &tasks).await;
+    let member = &start(&folders[1], &tasks).await;
     master.cluster.init().await.unwrap();
     let token = master
         .cluster

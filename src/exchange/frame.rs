@@ -162,7 +162,8 @@ mod tests {
             assert!(read_body(&mut &b"hell"[..], 5).await.is_err());
             let long = vec![7u8; STEP_BYTES * 2 + 5];
             assert_eq!(read_body(&mut &long[..], long.len()).await.unwrap(), long);
-            let (mut body, mut io) = (Body::new(long.len()), &long[..]);
+            let mut body = Body::new(long.len());
+            let mut io = &long[..];
             while !body.is_whole() {
                 body.read(&mut io).await.unwrap();
             }

@@ -130,8 +130,10 @@ async fn read_body(
     length: usize,
 ) -> std::io::Result<Bytes> {
     let late = || std::io::Error::from(std::io::ErrorKind::TimedOut);
-    let (began, mut body) = (time::now(), Body::new(length));
-    let (mut reported, mut reported_at) = (0, began);
+    let began = time::now();
+    let mut body = Body::new(length);
+    let mut reported = 0;
+    let mut reported_at = began;
     while !body.is_whole() {
         reservation.grow(body.needs()).await;
         let mut silent = Duration::ZERO;
@@ -144,7 +146,8 @@ async fn read_body(
                 return Err(late());
             }
         }
-        let (now, received) = (time::now(), body.received());
+        let now = time::now();
+        let received = body.received();
         let taken = now.saturating_duration_since(began);
         if taken > JUDGED_AFTER && received < taken.as_secs() as usize * SLOWEST {
             return Err(late());
@@ -337,7 +340,8 @@ pub(super) struct Hashed {
 
 impl Hashed {
     pub(super) fn of(block: Block) -> Hashed {
-        let (bytes, links) = (block.data().len(), links(&block));
+        let bytes = block.data().len();
+        let links = links(&block);
         Hashed {
             block: Some((block, links)),
             bytes,
@@ -428,7 +432,8 @@ pub(super) async fn take_blocks(
         }
         Err(error) => tracing::error!(%error, "fetched blocks could not be stored"),
     }
-    let (count, bytes) = (data.len(), data.iter().map(|(_, d)| d.len() as u64).sum());
+    let count = data.len();
+    let bytes = data.iter().map(|(_, d)| d.len() as u64).sum();
     let fresh = inner.deliver(peer, data, at);
     inner.counters.received.add(count as u64, bytes);
     if inner.fetched_bytes.fetch_add(bytes, Relaxed) % SYNC_EVERY + bytes >= SYNC_EVERY {

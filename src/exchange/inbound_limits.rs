@@ -134,7 +134,8 @@ pub(super) struct StreamPermit {
 impl StreamPermit {
     /// An empty reservation for one message.
     pub(super) fn reservation(&self) -> MemoryReservation {
-        let (limits, queue_lock) = (self.limits.clone(), self.queue_lock.clone());
+        let limits = self.limits.clone();
+        let queue_lock = self.queue_lock.clone();
         MemoryReservation {
             limits,
             peer: self.peer,
@@ -249,7 +250,8 @@ mod tests {
                 .acquire_many_owned(FINISHING as u32)
                 .await
                 .unwrap();
-            let (mut permits, mut reservations) = (Vec::new(), Vec::new());
+            let mut permits = Vec::new();
+            let mut reservations = Vec::new();
             for _ in 0..greedy {
                 let peer = PeerId::random();
                 permits.extend(std::iter::from_fn(|| limits.enter(peer)));

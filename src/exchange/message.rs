@@ -219,7 +219,8 @@ pub fn decode(body: Bytes) -> Result<IncomingMessage, prost::DecodeError> {
 
 /// As [`decode`], with the blocks over the size limit.
 pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost::DecodeError> {
-    let (whole, mut oversized) = (body.len(), Vec::new());
+    let whole = body.len();
+    let mut oversized = Vec::new();
     let message = pb::Message::decode(body)?;
     let mut out = IncomingMessage::default();
     if let Some(list) = message.wantlist {
@@ -442,7 +443,8 @@ mod tests {
     #[test]
     fn replies_round_trip_in_every_version() {
         let v0 = Block::new_v0(&b"dag"[..]).unwrap();
-        let (a, b) = (block(1, 10), block(2, 300_000));
+        let a = block(1, 10);
+        let b = block(2, 300_000);
         let reply = Reply {
             blocks: [&v0, &a, &b]
                 .into_iter()

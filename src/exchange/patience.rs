@@ -31,7 +31,8 @@ pub(super) async fn step<T>(
     step: impl Future<Output = io::Result<T>>,
     crowded: impl Fn() -> bool,
 ) -> Result<T, Unwritten> {
-    let (mut step, mut silent) = (pin!(step), Duration::ZERO);
+    let mut step = pin!(step);
+    let mut silent = Duration::ZERO;
     loop {
         if let Ok(done) = tokio::time::timeout(SILENCE_IN_NEED, &mut step).await {
             return done.map_err(|_| Unwritten::Closed);
@@ -49,7 +50,8 @@ pub(super) async fn write(
     segments: &[Bytes],
     crowded: impl Fn() -> bool,
 ) -> Result<(), Unwritten> {
-    let (began, mut written) = (time::timer_now(), 0);
+    let began = time::timer_now();
+    let mut written = 0;
     for segment in segments {
         let mut rest = &segment[..];
         while !rest.is_empty() {
@@ -83,7 +85,8 @@ mod tests {
                 far.read_exact(&mut vec![0; credit]).await.unwrap();
             }
         };
-        let (mut near, reply) = (near.compat_write(), [Bytes::from(vec![0; 1 << 20])]);
+        let mut near = near.compat_write();
+        let reply = [Bytes::from(vec![0; 1 << 20])];
         let written = tokio::select! {
             written = write(&mut near, &reply, || crowded) => written,
             never = reading => never,

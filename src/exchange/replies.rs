@@ -67,7 +67,8 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
 }
 
 async fn answer(inner: &Arc<Inner>, job: ReplyJob) {
-    let (peer, bytes) = (job.peer, job.bytes);
+    let peer = job.peer;
+    let bytes = job.bytes;
     if !inner.serves(&peer) {
         return release(inner, &peer, bytes, true);
     }
@@ -88,7 +89,8 @@ fn release(inner: &Inner, peer: &PeerId, bytes: usize, well: bool) {
 }
 
 async fn read(inner: &Inner, job: ReplyJob) -> Reply {
-    let (peer, before) = (job.peer, inner.stored_blocks.load(Acquire));
+    let peer = job.peer;
+    let before = inner.stored_blocks.load(Acquire);
     let mut reply = Reply {
         blocks: Vec::new(),
         presences: job.presences,

@@ -56,7 +56,8 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         .boxed()
         .flatten_stream();
     let mut candidates = stream::select(ReceiverStream::new(candidates), members);
-    let (slots, mut reached) = ((Semaphore::new(DIALS.0), Semaphore::new(DIALS.1)), 0);
+    let slots = (Semaphore::new(DIALS.0), Semaphore::new(DIALS.1));
+    let mut reached = 0;
     // Routing bounds the candidates of a search.
     let mut dials = FuturesUnordered::new();
     let mut open = true;
@@ -130,7 +131,8 @@ async fn connect(
         addrs,
         source,
     } = candidate;
-    let (slot, young) = (all.acquire().await, young.acquire().await);
+    let slot = all.acquire().await;
+    let young = young.acquire().await;
     let mut dial = Box::pin(net.peers().reach(peer, addrs.clone()));
     let dial = async move {
         let _slot = slot;

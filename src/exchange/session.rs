@@ -84,7 +84,8 @@ impl Session {
     /// As [`Session::get`], with a timeout; it ends with the error of [`Session::reason`]. The time counts from the last
     /// progress, so a block may wait for its turn behind others on a slow link.
     pub async fn get_within(&self, cid: &Cid, timeout: Duration) -> Result<Bytes, ExchangeError> {
-        let (mut getting, mut left) = (std::pin::pin!(self.get(cid)), timeout);
+        let mut getting = std::pin::pin!(self.get(cid));
+        let mut left = timeout;
         loop {
             if let Ok(result) = tokio::time::timeout(left, &mut getting).await {
                 return result;

@@ -119,10 +119,10 @@ impl Counters {
     /// The counters; the current numbers are 0.
     pub(super) fn read(&self) -> ExchangeStat {
         let pair = |p: &Pair| (p.blocks.load(Relaxed), p.bytes.load(Relaxed));
-        let ((blocks_received, bytes_received), (duplicate_blocks, duplicate_bytes)) =
-            (pair(&self.received), pair(&self.duplicates));
-        let ((unasked_blocks, unasked_bytes), (blocks_sent, bytes_sent)) =
-            (pair(&self.unasked), pair(&self.sent));
+        let (blocks_received, bytes_received) = pair(&self.received);
+        let (duplicate_blocks, duplicate_bytes) = pair(&self.duplicates);
+        let (unasked_blocks, unasked_bytes) = pair(&self.unasked);
+        let (blocks_sent, bytes_sent) = pair(&self.sent);
         ExchangeStat {
             blocks_received,
             bytes_received,

@@ -55,7 +55,8 @@ fn address(net: &Net) -> Multiaddr {
 }
 
 async fn meet(a: &Net, b: &Net) {
-    let (mut mine, mut theirs) = (a.peers().subscribe(), b.peers().subscribe());
+    let mut mine = a.peers().subscribe();
+    let mut theirs = b.peers().subscribe();
     soon("connect", a.peers().connect(address(b)))
         .await
         .unwrap();
@@ -147,7 +148,8 @@ async fn fetch_all(session: &Session, want: &[Block]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hundreds_of_blocks_come_verified_and_stored() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let want: Vec<Block> = blocks(250, 40_000)
         .into_iter()
         .chain(blocks(150, 100))
@@ -159,7 +161,8 @@ async fn hundreds_of_blocks_come_verified_and_stored() {
     for block in &want {
         assert!(b.blocks.has(block.cid()).await.unwrap());
     }
-    let (got, sent) = (b.exchange.stat(), a.exchange.stat());
+    let got = b.exchange.stat();
+    let sent = a.exchange.stat();
     assert_eq!(
         (got.blocks_received, got.wants, got.unasked_blocks),
         (400, 0, 0)
@@ -173,7 +176,9 @@ async fn hundreds_of_blocks_come_verified_and_stored() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unconnected_provider_is_found_through_the_dht() {
-    let (holder, router, seeker) = (Node::new().await, Node::new().await, Node::new().await);
+    let holder = Node::new().await;
+    let router = Node::new().await;
+    let seeker = Node::new().await;
     let want = blocks(20, 10_000);
     holder.hold(&want).await;
     meet(&holder.net, &router.net).await;
@@ -196,7 +201,8 @@ async fn an_unconnected_provider_is_found_through_the_dht() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     meet(&b.net, &a.net).await;
     let late = blocks(1, 5000);
     let cid = *late[0].cid();
@@ -502,7 +508,8 @@ async fn an_absent_cid_answers_dont_have() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
-    let (node, honest) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let honest = Node::new().await;
     let mut liar = Raw::new(PROTOCOLS).await;
     let want = blocks(30, 20_000);
     honest.hold(&want).await;
@@ -543,10 +550,8 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
     for block in &junk {
         assert!(want.contains(block) || !node.blocks.has(block.cid()).await.unwrap());
     }
-    let (bad, good) = (
-        node.routing.score(&liar.net.local_peer()),
-        node.routing.score(&honest.net.local_peer()),
-    );
+    let bad = node.routing.score(&liar.net.local_peer());
+    let good = node.routing.score(&honest.net.local_peer());
     assert!(
         bad.value < good.value && bad.unasked_bytes > 0.0,
         "{bad:?} {good:?}"
@@ -555,7 +560,8 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn malformed_messages_close_only_their_stream() {
-    let (node, honest) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let honest = Node::new().await;
     let malformed_peer = Raw::new(PROTOCOLS).await;
     meet(&node.net, &malformed_peer.net).await;
     let payloads = [
@@ -686,13 +692,15 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalling_provider_ranks_last_also_after_a_restart() {
-    let (node, good) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let good = Node::new().await;
     let mut stalling = Raw::new(PROTOCOLS).await;
     let want = blocks(20, 10_000);
     good.hold(&want).await;
     meet(&node.net, &stalling.net).await;
     meet(&node.net, &good.net).await;
-    let (bad, best) = (stalling.net.local_peer(), good.net.local_peer());
+    let bad = stalling.net.local_peer();
+    let best = good.net.local_peer();
     let session = node.exchange.session(want[0].cid());
     session.add_provider(bad);
     session.add_provider(best);

@@ -87,7 +87,8 @@ impl Limits {
         let (slot, response) = match futures::poll!(respond.as_mut()) {
             Poll::Ready(response) => (None, response?),
             Poll::Pending => {
-                let (slot, limit) = (self.acquire(client)?, self.head_limit);
+                let slot = self.acquire(client)?;
+                let limit = self.head_limit;
                 let late = |_| GatewayError::Timeout {
                     what: "finding the content".into(),
                     limit,

@@ -68,7 +68,8 @@ impl Gateway {
                 node.names().clone(),
             ),
         };
-        let (limits, responses) = (Limits::new(&options), Family::default());
+        let limits = Limits::new(&options);
+        let responses = Family::default();
         if let Ok(online) = node.online() {
             let registry = online.net.metrics();
             let mut registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,10 +81,8 @@ impl Gateway {
                 limits.in_use.clone(),
             );
         }
-        let (stored, routing) = (
-            content.offline(),
-            RoutingApi::new(&node).filter(|_| options.routing),
-        );
+        let stored = content.offline();
+        let routing = RoutingApi::new(&node).filter(|_| options.routing);
         let sites = Sites::new(names.clone(), &options.hosts);
         Gateway {
             stored,

@@ -84,7 +84,8 @@ pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Ser
 }
 
 pub(crate) fn handler(router: Router, tasks: &Tasks) -> web::Handler {
-    let (router, group): (Router, _) = (router.with_state(()), tasks.clone());
+    let router: Router = router.with_state(());
+    let group = tasks.clone();
     web::handler(move |mut request: Request, connection: web::Connection| {
         request.extensions_mut().insert(connection);
         respond(router.clone(), group.clone(), request)

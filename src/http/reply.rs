@@ -130,7 +130,8 @@ where
     S: Stream<Item = Result<T, HttpError>> + Send + 'static,
 {
     items.ready_chunks(MAX_BATCH).flat_map(|chunk| {
-        let (mut bytes, mut failure) = (Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut failure = None;
         for item in chunk {
             match item {
                 Ok(value) => put_line(&mut bytes, &value),

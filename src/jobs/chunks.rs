@@ -25,7 +25,8 @@ pub fn even(sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
             most_bytes(sizes.iter().copied()),
         ),
     };
-    let (mut chunks, mut filled) = (Vec::<Range<usize>>::new(), 0u64);
+    let mut chunks = Vec::<Range<usize>>::new();
+    let mut filled = 0u64;
     for (at, size) in sizes.iter().enumerate() {
         filled = filled.saturating_add(*size);
         match chunks.last_mut() {
@@ -77,10 +78,8 @@ fn sum(sizes: &[u64]) -> u64 {
 
 /// Cuts each range that is too large before its entry of the highest [`rank`].
 fn cut(ranks: &[u64], fits: impl Fn(&Range<usize>) -> bool) -> Vec<Range<usize>> {
-    let (mut chunks, mut open) = (
-        Vec::new(),
-        Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len())),
-    );
+    let mut chunks = Vec::new();
+    let mut open = Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len()));
     while let Some(range) = open.pop() {
         // Among equal lines of a list the middle one wins, which keeps the time from being quadratic.
         let order = |at: &usize| {

@@ -118,11 +118,10 @@ impl Drop for Executor<'_> {
 
 impl<'a> Executor<'a> {
     pub fn new(run: &'a Run<'a>, number: usize, params: Params) -> Self {
-        let (fetches, retries) = (Semaphore::new(FETCHES), Semaphore::new(RETRIES));
-        let (foreground, (unfinished, refusal)) = (
-            run.detached.is_none().then(|| run.jobs.stages.token()),
-            Default::default(),
-        );
+        let fetches = Semaphore::new(FETCHES);
+        let retries = Semaphore::new(RETRIES);
+        let foreground = run.detached.is_none().then(|| run.jobs.stages.token());
+        let (unfinished, refusal) = Default::default();
         Executor {
             run,
             number,
@@ -241,15 +240,13 @@ impl<'a> Executor<'a> {
         task: &Task,
         run: usize,
     ) -> Result<(Option<TaskId>, Ended), Error> {
-        let (
-            Run {
-                jobs,
-                job,
-                detached,
-                ..
-            },
-            mut params,
-        ) = (self.run, self.params.clone());
+        let Run {
+            jobs,
+            job,
+            detached,
+            ..
+        } = self.run;
+        let mut params = self.params.clone();
         params.insert(
             IN_JOB.into(),
             detached.as_ref().map_or("", |detached| detached.id).into(),
@@ -265,7 +262,8 @@ impl<'a> Executor<'a> {
         }
         // For workers without a connection to this node.
         jobs.content.announce(&task.input).await;
-        let (mut life, mut runs) = (Duration::ZERO, 1);
+        let mut life = Duration::ZERO;
+        let mut runs = 1;
         loop {
             let submitting = match detached {
                 None => self.submit(task.input, &params, life).boxed(),
@@ -416,7 +414,8 @@ impl<'a> Executor<'a> {
         job: &Detached<'_>,
         spec: TaskSpec,
     ) -> Result<TaskId, ClusterError> {
-        let (id, mut permit) = (spec.id(), None);
+        let id = spec.id();
+        let mut permit = None;
         while let Err(error) = job.leader.submit(&spec).await {
             if !is_passing(&error) {
                 return Err(error);
@@ -443,7 +442,9 @@ impl<'a> Executor<'a> {
         params: &Params,
         life: Duration,
     ) -> Result<TaskId, ClusterError> {
-        let (cluster, mut unanswered, mut permit) = (self.run.jobs.cluster()?, None, None);
+        let cluster = self.run.jobs.cluster()?;
+        let mut unanswered = None;
+        let mut permit = None;
         loop {
             // The same spec is the same task, which may have been accepted already.
             let was_unanswered = unanswered.is_some();
@@ -490,10 +491,8 @@ impl<'a> Executor<'a> {
     /// Fetches a result, which its worker keeps for a limited time.
     async fn fetch(&self, result: Cid, worker: Option<PeerId>) -> Result<(), Error> {
         // The pin of the job's results syncs them.
-        let (_slot, content) = (
-            self.fetches.acquire().await,
-            self.run.jobs.content.without_syncs(),
-        );
+        let _slot = self.fetches.acquire().await;
+        let content = self.run.jobs.content.without_syncs();
         let Some(worker) =
             worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id())
         else {

@@ -231,7 +231,9 @@ async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Er
 
 /// Replaces folders of at least `bytes` by their entries, at any depth.
 async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64) -> Result<Vec<DirEntry>, Error> {
-    let (mut found, mut count, mut path_bytes) = (Vec::new(), level.len(), 0);
+    let mut found = Vec::new();
+    let mut count = level.len();
+    let mut path_bytes = 0;
     for _ in 0..MAX_DEPTH {
         let list = |entry: DirEntry| async move {
             let may_open = entry.tsize >= bytes && Codec::from(entry.cid.codec()) == Codec::DagPb;

@@ -53,7 +53,8 @@ impl Jobs {
         state: Option<JobState>,
         follow: bool,
     ) -> impl Stream<Item = Result<JobLog, Error>> + use<> {
-        let (jobs, (sink, logs)) = (self.clone(), mpsc::channel(READS));
+        let jobs = self.clone();
+        let (sink, logs) = mpsc::channel(READS);
         self.tasks.spawn("logs of a job", async move {
             tokio::select! {
                 read = jobs.send_logs(id, state, follow, &sink).boxed() => if let Err(error) = read {
@@ -72,7 +73,8 @@ impl Jobs {
         follow: bool,
         sink: &Sink,
     ) -> Result<(), Error> {
-        let (mut cursors, mut wait_ms) = (HashMap::<String, Cursor>::new(), None);
+        let mut cursors = HashMap::<String, Cursor>::new();
+        let mut wait_ms = None;
         loop {
             let status: JobStatus = self
                 .call(Request::Status {
@@ -80,8 +82,9 @@ impl Jobs {
                     wait_ms,
                 })
                 .await?;
-            let (is_last, mut after, mut read) =
-                (!follow || status.state.has_ended(), Some(0), HashMap::new());
+            let is_last = !follow || status.state.has_ended();
+            let mut after = Some(0);
+            let mut read = HashMap::new();
             while after.is_some() {
                 let page: JobTasks = self
                     .call(Request::Tasks {
@@ -158,7 +161,9 @@ impl Jobs {
             return String::new();
         };
         cursor.is_done = is_last || task.state.has_ended();
-        let (mut bytes, mut remarks, mut until) = (Vec::new(), Vec::new(), None);
+        let mut bytes = Vec::new();
+        let mut remarks = Vec::new();
+        let mut until = None;
         // A program that prints faster than this reads would have no end.
         while let Some(cluster) = &self.cluster
             && task.worker.is_some()

@@ -112,10 +112,8 @@ fn changes<'a>(
                     continue;
                 }
                 Some(Item::Link(other, _)) => {
-                    let (known, new) = (
-                        folder_entries(jobs, &name, *other).await?,
-                        folder_entries(jobs, &name, cid).await?,
-                    );
+                    let known = folder_entries(jobs, &name, *other).await?;
+                    let new = folder_entries(jobs, &name, cid).await?;
                     let mut merged =
                         changes(jobs, &Folder::new(), known, counts, depth + 1).await?;
                     let inner = changes(jobs, &merged, new, counts, depth + 1).await?;

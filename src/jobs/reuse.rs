@@ -129,15 +129,13 @@ pub async fn remember(leader: &JobLeader, from: PeerId, tasks: &[TaskId]) -> Res
             .task(id)
             .ok()
             .filter(|record| record.state == TaskState::Completed)?;
-        let (
-            TaskSpec {
-                kind,
-                params,
-                input,
-                ..
-            },
-            holders,
-        ) = (&record.spec, vec![from, record.worker?]);
+        let TaskSpec {
+            kind,
+            params,
+            input,
+            ..
+        } = &record.spec;
+        let holders = vec![from, record.worker?];
         Some(Cached {
             key: Key::of(kind, params, input.as_ref()?),
             result: record.result,
@@ -200,7 +198,9 @@ impl Reuse {
             "results of a job",
             write(jobs.clone(), is_local, queue).boxed(),
         );
-        let (kind, params, fetches) = (kind.into(), params.clone(), Semaphore::new(FETCHES));
+        let kind = kind.into();
+        let params = params.clone();
+        let fetches = Semaphore::new(FETCHES);
         let (found, misses) = Default::default();
         Reuse {
             jobs: jobs.clone(),
@@ -222,10 +222,8 @@ impl Reuse {
     /// Reads what the cache has for these inputs.
     pub async fn look_up(&self, inputs: &[Cid]) {
         for part in inputs.chunks(MAX_KEYS) {
-            let (keys, kv) = (
-                Vec::from_iter(part.iter().map(|input| self.key(input))),
-                self.jobs.content.repo().soft().clone(),
-            );
+            let keys = Vec::from_iter(part.iter().map(|input| self.key(input)));
+            let kv = self.jobs.content.repo().soft().clone();
             let found = match self.is_local {
                 true => spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket)))
                     .await
@@ -248,10 +246,8 @@ impl Reuse {
         let Some(result) = cached.result else {
             return Some(cached);
         };
-        let (_slot, content) = (
-            self.fetches.acquire().await,
-            self.jobs.content.without_syncs(),
-        );
+        let _slot = self.fetches.acquire().await;
+        let content = self.jobs.content.without_syncs();
         if holds.fetch(&content.offline(), result).await.is_ok() {
             return Some(cached);
         }

@@ -262,7 +262,8 @@ impl Run<'_> {
     pub async fn stages(&self) -> Result<JobOutput, Error> {
         self.progress
             .send_replace(self.plans.iter().map(JobStage::pending).collect());
-        let (mut output, mut running) = (JobOutput::default(), FuturesUnordered::new());
+        let mut output = JobOutput::default();
+        let mut running = FuturesUnordered::new();
         loop {
             self.progress.send_modify(|stages| {
                 for (number, plan) in self.plans.iter().enumerate() {

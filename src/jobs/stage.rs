@@ -98,9 +98,12 @@ struct Stage<'a> {
 }
 
 pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
-    let (jobs, plan, mut shared, mut notes) =
-        (run.jobs, &run.plans[number], Vec::new(), Vec::new());
-    let (over, is_reused) = (run.resolve(&plan.over).await?, plan.reuse == Some(true));
+    let jobs = run.jobs;
+    let plan = &run.plans[number];
+    let mut shared = Vec::new();
+    let mut notes = Vec::new();
+    let over = run.resolve(&plan.over).await?;
+    let is_reused = plan.reuse == Some(true);
     for (name, source) in &plan.with {
         let root = run.resolve(source).await?;
         shared.push(jobs.link(name, root).await?.0);
@@ -147,7 +150,8 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         .map(top_name)
         .filter(|name| name.starts_with(b"result-"))
         .collect();
-    let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
+    let executor = Executor::new(run, number, params);
+    let is_hopeless = AtomicBool::new(false);
     let stage = Stage {
         run,
         number,
@@ -223,10 +227,13 @@ async fn version(
 impl Stage<'_> {
     async fn run_parts(&self, results: &mut Results) -> Result<Ends, Error> {
         // A stack, so that the parts of a failed chunk run next.
-        let (mut open, mut running, mut ends) =
-            (self.parts().await?, FuturesUnordered::new(), Ends::new());
+        let mut open = self.parts().await?;
+        let mut running = FuturesUnordered::new();
+        let mut ends = Ends::new();
         open.reverse();
-        let (began, mut ran, mut failed) = (time::now(), 0u32, 0);
+        let began = time::now();
+        let mut ran = 0u32;
+        let mut failed = 0;
         // The parts of tasks that have ended, and how many parts have started and are not yet in `ends`.
         let mut ended = Vec::new();
         let mut started = 0;
@@ -368,10 +375,8 @@ impl Stage<'_> {
             .map(|entry| entry.tsize)
             .fold(0, u64::saturating_add);
         entries.extend_from_slice(&self.shared);
-        let (input, first) = (
-            store_paths(self.run.data(), entries).await?,
-            self.name(range.start),
-        );
+        let input = store_paths(self.run.data(), entries).await?;
+        let first = self.name(range.start);
         let hold = self.run.jobs.content.hold(input).await?;
         Ok(Task {
             input,
@@ -558,7 +563,8 @@ impl Stage<'_> {
     }
 
     fn notes(&self) -> Vec<String> {
-        let (stage, mut notes) = (self.run.progress.borrow()[self.number].clone(), Vec::new());
+        let stage = self.run.progress.borrow()[self.number].clone();
+        let mut notes = Vec::new();
         if stage.merged > 0 {
             notes.push(format!(
                 "{} outputs were merged with an equal one of the same name; each of the {} tasks saw a part of the input, \

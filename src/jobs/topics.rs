@@ -58,7 +58,8 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
     let mut incoming = subscribed
         .inspect_err(|error| tracing::warn!(topic, %error, "cannot subscribe to the topic"))
         .ok()?;
-    let (mut calls, mut authors) = (FuturesUnordered::new(), Vec::<PeerId>::new());
+    let mut calls = FuturesUnordered::new();
+    let mut authors = Vec::<PeerId>::new();
     loop {
         tokio::select! {
             message = incoming.recv(), if calls.len() < MAX_CALLS => {
@@ -79,10 +80,8 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
 }
 
 async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) -> Option<()> {
-    let (author, call) = (
-        message.author,
-        cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES),
-    );
+    let author = message.author;
+    let call = cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES);
     let call = match call {
         Ok(call)
             if cluster

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn a_message_waits_for_one_of_a_flood() {
-        let (mut queue, flood) = (FairQueue::new(), PeerId::random());
+        let mut queue = FairQueue::new();
+        let flood = PeerId::random();
         assert_eq!(
             (0..1_000)
                 .filter_map(|_| queue.push(flood, "flood"))

@@ -27,10 +27,8 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         nodes[*b].net.peers().block(nodes[*a].net.local_peer());
     }
     // A record from a time when the clock was an hour ahead is replaced all the same.
-    let (key, ahead) = (
-        nodes[0].metadata.inner.repo.keypair().clone(),
-        time::unix_ms() + HOUR_MS,
-    );
+    let key = nodes[0].metadata.inner.repo.keypair().clone();
+    let ahead = time::unix_ms() + HOUR_MS;
     let early = Entry::sign(
         &key,
         cid("0 of 0"),

@@ -14,7 +14,9 @@ pub fn for_empty_result(
     store: &Store,
     condition: &Condition,
 ) -> Result<Vec<String>, MetadataError> {
-    let (mut hints, mut waiting, mut examined) = (Vec::new(), vec![condition], 0);
+    let mut hints = Vec::new();
+    let mut waiting = vec![condition];
+    let mut examined = 0;
     while let Some(condition) = waiting.pop().filter(|_| examined < MAX_EXAMINED) {
         match condition {
             Condition::All(parts) | Condition::Any(parts) => waiting.extend(parts.iter().rev()),
@@ -129,10 +131,8 @@ fn about_property(
             ),
         });
     };
-    let (has_numbers, has_days) = (
-        Number::of(sample).is_some(),
-        query::day(&sample.to_string()).is_some(),
-    );
+    let has_numbers = Number::of(sample).is_some();
+    let has_days = query::day(&sample.to_string()).is_some();
     let why = match operator {
         Operator::Equal
             if (has_numbers || has_days) && !is_number && text != sample.to_string() =>

@@ -58,13 +58,11 @@ pub struct Segment {
 
 impl Default for Segment {
     fn default() -> Self {
-        let (oldest, live) = (
-            Stamp {
-                ms: u64::MAX,
-                count: 0,
-            },
-            vec![0; SLOTS as usize / 8],
-        );
+        let oldest = Stamp {
+            ms: u64::MAX,
+            count: 0,
+        };
+        let live = vec![0; SLOTS as usize / 8];
         Segment {
             oldest,
             newest: Stamp::default(),
@@ -126,7 +124,8 @@ struct OpenSegment {
 
 impl OpenSegment {
     fn add(&mut self, number: u64, entry: &Entry, id: &[u8; 32]) {
-        let (stamp, slot) = (entry.stamp, ((number % SLOTS) as u16).to_be_bytes());
+        let stamp = entry.stamp;
+        let slot = ((number % SLOTS) as u16).to_be_bytes();
         let suffix = [
             &stamp.ms.to_be_bytes()[..],
             &stamp.count.to_be_bytes(),
@@ -325,9 +324,11 @@ impl Index {
             .enumerate()
             .filter(|(_, s)| 2 * s.dead > s.entries)
         {
-            let (mut batch, mut fresh, first) =
-                (Batch::new(), OpenSegment::default(), at as u64 * SLOTS);
-            let (from, to) = (segment_key(at), segment_key(at + 1));
+            let mut batch = Batch::new();
+            let mut fresh = OpenSegment::default();
+            let first = at as u64 * SLOTS;
+            let from = segment_key(at);
+            let to = segment_key(at + 1);
             for (key, _) in kv.scan(
                 TERMS,
                 Bound::Included(&from),
@@ -362,7 +363,8 @@ impl Index {
                 recent: BTreeSet::new(),
             });
         }
-        let (bits, mut out) = (self.cid_bits(big_endian(&cid_hash(cid))), Vec::new());
+        let bits = self.cid_bits(big_endian(&cid_hash(cid)));
+        let mut out = Vec::new();
         for number in self
             .by_cid
             .iter()

@@ -96,11 +96,9 @@ type SyncReply = oneshot::Sender<(usize, usize)>;
 impl Metadata {
     /// The metadata in `repo`.
     pub fn new(repo: Repo) -> Self {
-        let (store, opening, new) = (
-            OnceLock::new(),
-            Mutex::default(),
-            broadcast::Sender::new(QUEUE),
-        );
+        let store = OnceLock::new();
+        let opening = Mutex::default();
+        let new = broadcast::Sender::new(QUEUE);
         let (request, asked) = mpsc::channel(1);
         let requests = (request, tokio::sync::Mutex::new(asked));
         Metadata {
@@ -161,7 +159,8 @@ impl Metadata {
         let Some(queue) = queue else {
             return self.with(work).await;
         };
-        let (inner, (reply, done)) = (self.inner.clone(), oneshot::channel());
+        let inner = self.inner.clone();
+        let (reply, done) = oneshot::channel();
         let work = Box::new(move || {
             let result = inner.store().and_then(work);
             // The caller may reopen the repo at once.

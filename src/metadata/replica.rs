@@ -83,10 +83,12 @@ impl Replica {
             mut entries,
             ..
         } = message;
-        let (members, verifier, now) =
-            (self.members.clone(), self.verifier.clone(), time::unix_ms());
+        let members = self.members.clone();
+        let verifier = self.verifier.clone();
+        let now = time::unix_ms();
         let stored = self.metadata.on_own_thread(move |store| {
-            let (mut allowed, mut refusal) = (HashMap::new(), None);
+            let mut allowed = HashMap::new();
+            let mut refusal = None;
             let allows = |(author, at_ms): &(PeerId, u64)| {
                 let shown = authors
                     .iter()
@@ -131,7 +133,8 @@ impl Replica {
         &self,
         entries: impl FnOnce(&Store) -> Result<Vec<Entry>, MetadataError> + Send + 'static,
     ) -> Result<Vec<Message>, MetadataError> {
-        let (me, members) = (self.me, self.members.clone());
+        let me = self.me;
+        let members = self.members.clone();
         let pack = move |store: &Store| {
             let mut checked: HashMap<(PeerId, u64), Option<ByteBuf>> = HashMap::new();
             Message::pack(entries(store)?, |Entry { author, stamp, .. }| {
@@ -253,7 +256,9 @@ impl Replica {
         let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
         let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
         let mut step = Some(comparison.initiate().map_err(protocol)?);
-        let (mut found, mut locator, mut new) = (Differences::default(), None, 0);
+        let mut found = Differences::default();
+        let mut locator = None;
+        let mut new = 0;
         while let Some(bytes) = step.take() {
             write(stream, &Frame::Compare(bytes.into())).await?;
             let Frame::Compare(answer) = read(stream).await? else {
@@ -261,7 +266,8 @@ impl Replica {
             };
             // A step may sum all ids.
             let stepping = self.metadata.on_own_thread(move |_| {
-                let (mut own, mut others) = (Vec::new(), Vec::new());
+                let mut own = Vec::new();
+                let mut others = Vec::new();
                 let step = comparison
                     .reconcile_with_ids(&answer, &mut own, &mut others)
                     .map_err(protocol)?;
@@ -350,7 +356,8 @@ impl Replica {
             _ => Vec::new(),
         };
         write(&mut stream, &Frame::Sketch(sketch.into())).await?;
-        let (mut comparison, mut locator) = (None, None);
+        let mut comparison = None;
+        let mut locator = None;
         loop {
             let frame = match frame::read(&mut stream, MAX_FRAME_BYTES)
                 .await

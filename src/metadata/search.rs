@@ -18,11 +18,9 @@ const FEW: usize = if cfg!(test) { 4 } else { 32 };
 impl Store {
     /// The records that match a query.
     pub fn find(&self, query: &Query) -> Result<Found, MetadataError> {
-        let (plan, limit, times) = (
-            query.scan(),
-            query.limit.clamp(1, MAX_LIMIT),
-            scan::times(&query.condition),
-        );
+        let plan = query.scan();
+        let limit = query.limit.clamp(1, MAX_LIMIT);
+        let times = scan::times(&query.condition);
         // The position of a stamp among the results; `None` if their order is not by time.
         let rank = |Stamp { ms, count }| match query.order {
             Order::Newest => Some((!ms, !count)),

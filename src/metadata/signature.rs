@@ -41,7 +41,8 @@ fn tree(entries: &mut [Entry]) -> Result<[u8; 32], MetadataError> {
         return Ok(Sha256::digest(leaf.checked_message()?).into());
     }
     let (left, right) = entries.split_at_mut(entries.len() / 2);
-    let (one, other) = (tree(left)?, tree(right)?);
+    let one = tree(left)?;
+    let other = tree(right)?;
     left.iter_mut().for_each(|entry| entry.path.extend(other));
     right.iter_mut().for_each(|entry| entry.path.extend(one));
     Ok(parent(one, other))
@@ -71,11 +72,10 @@ pub fn sign(
     key: &Keypair,
     records: impl IntoIterator<Item = ((Cid, Option<Record>), Stamp)>,
 ) -> Result<Vec<Entry>, MetadataError> {
-    let (author, invalid) = (key.public().to_peer_id(), |reason: &str| {
-        MetadataError::Invalid {
-            reason: reason.into(),
-        }
-    });
+    let author = key.public().to_peer_id();
+    let invalid = |reason: &str| MetadataError::Invalid {
+        reason: reason.into(),
+    };
     if key_of(&author).is_none() {
         return Err(invalid(
             "this node has an RSA key, which its peer ID does not contain; an Ed25519 key is needed",

@@ -93,7 +93,8 @@ impl Sketch {
                 check: cell.check ^ check,
             };
         }
-        let (mut own, mut others) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut others = Vec::new();
         let mut open: Vec<usize> = (0..CELLS).collect();
         while let Some(at) = open.pop() {
             let Cell { count, id, check } = self.cells[at];
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn few_differences_of_many_ids_are_found() {
-        let (one, two) = (sketch(7, 0..200_000), sketch(7, 100..200_007));
+        let one = sketch(7, 0..200_000);
+        let two = sketch(7, 100..200_007);
         assert!(one.to_bytes().len() < 8_500);
         let (mut own, others) = one.difference(&two).unwrap();
         own.sort_unstable();

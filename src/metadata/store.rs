@@ -243,8 +243,9 @@ impl Store {
                 return Ok(0);
             }
             index.compact(&*self.kv)?;
-            let (mut totals, mut batch, segments) =
-                (self.totals(), Batch::new(), index.segments().count());
+            let mut totals = self.totals();
+            let mut batch = Batch::new();
+            let segments = index.segments().count();
             index.remove(&replaced, &mut batch);
             for (number, old) in &replaced {
                 totals.count(old, &old.id(), false);
@@ -305,11 +306,9 @@ impl Store {
         own: bool,
     ) -> Result<Changes, MetadataError> {
         entries.sort_by(precedence);
-        let (mut changes, mut seen, totals) = (
-            Changes::default(),
-            HashSet::with_capacity(entries.len()),
-            self.totals(),
-        );
+        let mut changes = Changes::default();
+        let mut seen = HashSet::with_capacity(entries.len());
+        let totals = self.totals();
         let mut stored = totals.records + totals.removed;
         for entry in entries
             .into_iter()

@@ -91,7 +91,8 @@ impl Space {
             tokio::time::sleep(RETRY).await;
         };
         while let Some(message) = incoming.recv().await {
-            let (mut waiting, mut next) = (FairQueue::new(), Some(message));
+            let mut waiting = FairQueue::new();
+            let mut next = Some(message);
             while let Some(message) = next {
                 self.hear(message).await;
                 let arrived = std::iter::from_fn(|| incoming.try_recv().ok()).take(QUEUE);
@@ -171,7 +172,8 @@ impl Space {
 
     async fn compare(&self) {
         const HOUR_MS: u64 = 3_600_000;
-        let (mut in_vain, mut hour) = (FruitlessSyncs::new(), 0);
+        let mut in_vain = FruitlessSyncs::new();
+        let mut hour = 0;
         let mut requests = self.replica.metadata.inner.requests.1.lock().await;
         let mut productive = None;
         loop {
@@ -191,7 +193,8 @@ impl Space {
             in_vain.retain(|peer, _| same_hour && others.contains(peer));
             if let Some(reply) = asked {
                 in_vain.clear();
-                let (mut reached, mut new) = (0, 0);
+                let mut reached = 0;
+                let mut new = 0;
                 for peer in others.into_iter().take(MAX_ASKED) {
                     if let Ok(Ok(more)) = tokio::time::timeout(
                         COMPARE_LIMIT,
@@ -209,7 +212,8 @@ impl Space {
             if others.is_empty() {
                 continue;
             }
-            let (peer, began) = (others[random::u64() as usize % others.len()], time::now());
+            let peer = others[random::u64() as usize % others.len()];
+            let began = time::now();
             match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, false))
                 .await
             {

@@ -260,7 +260,8 @@ impl Node {
     }
 
     async fn start_on(folder: tempfile::TempDir, space: &str) -> Node {
-        let (tasks, began) = (Tasks::new(), time::now());
+        let tasks = Tasks::new();
+        let began = time::now();
         let repo = loop {
             match Repo::open(folder.path(), StoreOptions::default()) {
                 // After a restart, a thread may still be storing the records of a cancelled task.
@@ -327,7 +328,8 @@ impl Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_get_new_records_by_gossip_and_others_by_comparison() {
-    let (one, two) = (Node::start("space").await, Node::start("space").await);
+    let one = Node::start("space").await;
+    let two = Node::start("space").await;
     let many = |of: &str, n: usize| {
         let record = |n: usize| (cid(&format!("{of}{n}")), Some(record(of, &["x"], n as u64)));
         (0..n).map(record).collect::<Vec<_>>()
@@ -455,11 +457,9 @@ async fn a_common_term_costs_no_more_than_the_results_and_every_word_is_found() 
 #[tokio::test]
 async fn one_author_cannot_fill_the_store() {
     let folder = tempfile::tempdir().unwrap();
-    let (metadata, flood, other) = (
-        new(&folder),
-        Keypair::generate_ed25519(),
-        Keypair::generate_ed25519(),
-    );
+    let metadata = new(&folder);
+    let flood = Keypair::generate_ed25519();
+    let other = Keypair::generate_ed25519();
     let sign = |key: &Keypair, n: usize| {
         Entry::sign(
             key,
@@ -481,19 +481,17 @@ async fn one_author_cannot_fill_the_store() {
         .unwrap();
     assert_eq!(stored, 3_001);
     // The newest were stored, and can still change.
-    let (newer, author) = (
-        Entry::sign(
-            &flood,
-            cid("700"),
-            Stamp {
-                ms: 4_000,
-                count: 0,
-            },
-            None,
-        )
-        .unwrap(),
-        flood.public().to_peer_id(),
-    );
+    let newer = Entry::sign(
+        &flood,
+        cid("700"),
+        Stamp {
+            ms: 4_000,
+            count: 0,
+        },
+        None,
+    )
+    .unwrap();
+    let author = flood.public().to_peer_id();
     let authors = [(author, ByteBuf::from("writer"))];
     let changed = metadata
         .with(move |store| store.insert(vec![newer], &authors, Durability::Lazy))
@@ -510,7 +508,8 @@ async fn one_author_cannot_fill_the_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_and_foreign_records_are_refused() {
-    let (node, peer) = (Node::start("space").await, Node::start("elsewhere").await);
+    let node = Node::start("space").await;
+    let peer = Node::start("elsewhere").await;
     peer.connect(&node).await;
     let topic = wire::topic("space");
     let mut heard = peer.net.gossip().subscribe(&topic, 8).await.unwrap();
@@ -524,7 +523,8 @@ async fn forged_and_foreign_records_are_refused() {
         )
         .unwrap()
     };
-    let (writer, reader) = (Keypair::generate_ed25519(), Keypair::generate_ed25519());
+    let writer = Keypair::generate_ed25519();
+    let reader = Keypair::generate_ed25519();
     let mut forged = sign(&writer, "forged", now);
     forged.cid = cid("other");
     let good = sign(&writer, "good", now);

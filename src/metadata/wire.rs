@@ -65,7 +65,8 @@ impl Message {
             let Some(credential) = credential(&entry)? else {
                 continue;
             };
-            let (bytes, author_bytes) = (cbor::to_vec(&entry).len(), credential.len() + 64);
+            let bytes = cbor::to_vec(&entry).len();
+            let author_bytes = credential.len() + 64;
             if out
                 .last()
                 .is_none_or(|(size, _)| size + bytes + author_bytes > MAX_MESSAGE_BYTES - 64)

@@ -54,7 +54,9 @@ impl Names {
         path: &ContentPath,
         options: PublishOptions,
     ) -> Result<Published, NameError> {
-        let ((lifetime, ttl), key, value) = (options.times()?, key.to_owned(), path.to_string());
+        let (lifetime, ttl) = options.times()?;
+        let key = key.to_owned();
+        let value = path.to_string();
         let (info, key) = self.keys(move |keys| keys.find(&key)).await?;
         if path.root == Root::Name(Name::Key(info.id)) {
             return Err(NameError::invalid("a name cannot point to itself"));

@@ -50,7 +50,8 @@ impl Names {
 
     /// As [`Names::resolve`], for a path.
     pub async fn follow(&self, mut path: ContentPath) -> Result<Resolved, NameError> {
-        let (mut ttl, mut via) = (None, Vec::new());
+        let mut ttl = None;
+        let mut via = Vec::new();
         loop {
             let name = match &path.root {
                 Root::Cid(root) => {

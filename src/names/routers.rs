@@ -87,7 +87,8 @@ impl Routers {
                 .boxed(),
             );
         }
-        let (mut deadline, mut best) = (time::timer_now() + limit, None);
+        let mut deadline = time::timer_now() + limit;
+        let mut best = None;
         while let Ok(Some(answers)) = timeout_at(deadline, pending.next()).await {
             for bytes in answers {
                 best = newest([best, Record::verified(&name, &bytes, time::unix_ms()).ok()]);

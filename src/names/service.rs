@@ -110,8 +110,9 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
     if let Err(error) = names.blocking(schedule_stored).await {
         tracing::error!(%error, "the stored names cannot be read, and are not republished");
     }
-    let (schedule, mut running, mut pending) =
-        (&names.inner.schedule, Vec::new(), FuturesUnordered::new());
+    let schedule = &names.inner.schedule;
+    let mut running = Vec::new();
+    let mut pending = FuturesUnordered::new();
     loop {
         tokio::select! {
             name = schedule.next_due(&running), if running.len() < CONCURRENT_NAMES => {

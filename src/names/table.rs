@@ -107,7 +107,8 @@ impl Table {
     }
 
     pub fn names(&self) -> Result<Vec<PeerId>, NameError> {
-        let (mut names, mut after) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut after = Vec::new();
         loop {
             let mut page = self
                 .kv

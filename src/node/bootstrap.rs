@@ -91,7 +91,8 @@ impl Node {
         &self,
         change: impl FnOnce(&mut Vec<Multiaddr>) -> T + Send + 'static,
     ) -> Result<T, NodeError> {
-        let (node, file) = (self.clone(), self.repo().dir().join(FILE));
+        let node = self.clone();
+        let file = self.repo().dir().join(FILE);
         let failed = move |reason| {
             NodeError::from(ConfigError::File {
                 file: file.clone(),
@@ -106,7 +107,8 @@ impl Node {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
             let mut peers = node.bootstrap_peers()?;
-            let (changed, mut seen) = (change(&mut peers), HashSet::new());
+            let changed = change(&mut peers);
+            let mut seen = HashSet::new();
             peers.retain(|peer| seen.insert(peer.clone()));
             let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
             // The node would not start again.

@@ -198,7 +198,8 @@ impl NodeBuilder {
         if let Some(is_private) = self.is_private {
             Cluster::preset_privacy(repo.dir(), is_private)?;
         }
-        let (tasks, metadata) = (Tasks::new(), Metadata::new(repo.clone()));
+        let tasks = Tasks::new();
+        let metadata = Metadata::new(repo.clone());
         // A caller that drops this future has no node to stop.
         let unfinished = tasks.stop_on_drop();
         let storage = watch::Sender::new(config.storage.clone());
@@ -239,8 +240,9 @@ impl NodeBuilder {
             }
             storage_limit::start(&content, storage.subscribe(), &tasks);
             if let Some(own) = self.own_settings {
-                let (repo, net, rates) =
-                    (repo.clone(), online.net.clone(), self.connectivity.rates);
+                let repo = repo.clone();
+                let net = online.net.clone();
+                let rates = self.connectivity.rates;
                 let adopter = Adopter {
                     repo,
                     net,
@@ -254,7 +256,8 @@ impl NodeBuilder {
                     adopter.run(online.cluster.clone()),
                 );
             }
-            let (net, cluster) = (online.net.clone(), online.cluster.clone());
+            let net = online.net.clone();
+            let cluster = online.cluster.clone();
             let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
             tasks.spawn("metadata", sharing);
             tasks.spawn("handlers of the settings", runner.clone().follow_settings());
@@ -352,7 +355,8 @@ impl NodeBuilder {
 /// Opens the repo. After a node of this process has stopped, the blocking threads of its cancelled work may hold the
 /// lock a little longer, so this waits for them.
 async fn open(config: &Config) -> Result<Repo, StoreError> {
-    let (began, own) = (time::now(), std::process::id().to_string());
+    let began = time::now();
+    let own = std::process::id().to_string();
     loop {
         match try_open(config).await {
             Err(StoreError::Locked { pid, .. })
@@ -367,11 +371,9 @@ async fn open(config: &Config) -> Result<Repo, StoreError> {
 
 /// Opens the repo on a blocking thread: it reads indexes and may recover from a power failure.
 async fn try_open(config: &Config) -> Result<Repo, StoreError> {
-    let (folder, mut options, join) = (
-        config.repo.clone(),
-        config.store.clone(),
-        config.join.clone(),
-    );
+    let folder = config.repo.clone();
+    let mut options = config.store.clone();
+    let join = config.join.clone();
     let opening = crate::base::spawn_blocking(move || {
         // `Cluster::start` reports a membership file that cannot be read.
         let member = Cluster::role_on_disk(&folder).unwrap_or_default();

@@ -130,7 +130,8 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
             if !storage.collect {
                 continue;
             }
-            let (used, watermark) = (blocks.stat().disk_bytes, blocks.watermark());
+            let used = blocks.stat().disk_bytes;
+            let watermark = blocks.watermark();
             let limit = blocks.limit().unwrap_or(u64::MAX);
             let due = match demand {
                 Some(demand) => pressure.should_collect(used, demand, watermark, limit, time::now()),

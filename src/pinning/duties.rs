@@ -134,7 +134,8 @@ fn pause_after(steps: u32) -> Duration {
 
 /// Hands a node's own requests over once it is in a cluster, and ends the holds that no request needs.
 pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
-    let (mut role, mut tries) = (pinning.cluster.watch_role(), 0);
+    let mut role = pinning.cluster.watch_role();
+    let mut tries = 0;
     loop {
         let is_shared = pinning.is_shared();
         let tidying = async {
@@ -162,13 +163,15 @@ pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
 
 /// Tells the cluster this member's zone and capacity when a membership begins, and when the capacity changes.
 pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
-    let (mut role, mut published) = (cluster.watch_role(), None::<Site>);
+    let mut role = cluster.watch_role();
+    let mut published = None::<Site>;
     while role
         .wait_for(|role| role.is_some_and(|role| role != Role::Leecher))
         .await
         .is_ok()
     {
-        let (site, mut pause) = (cluster.site(zone.clone()), SITE_INTERVAL);
+        let site = cluster.site(zone.clone());
+        let mut pause = SITE_INTERVAL;
         if published.as_ref() != Some(&site) {
             match cluster.publish_site(site.clone()).await {
                 Ok(()) => published = Some(site),

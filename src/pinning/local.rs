@@ -112,14 +112,13 @@ impl LocalRequests {
         &self,
         edit: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), PinningError> + Send + 'static,
     ) -> Result<(), PinningError> {
-        let (rows, writing, changed) = (
-            self.rows.clone(),
-            self.writing.clone(),
-            self.changed.clone(),
-        );
+        let rows = self.rows.clone();
+        let writing = self.writing.clone();
+        let changed = self.changed.clone();
         let committing = spawn_blocking(move || {
             let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
-            let (mut view, mut batch) = (Overlay::new(&rows), Batch::new());
+            let mut view = Overlay::new(&rows);
+            let mut batch = Batch::new();
             let mut writer = Writer::new(&mut view, time::unix_ms());
             edit(&mut writer)?;
             let released = writer.released;
@@ -153,7 +152,8 @@ impl LocalRequests {
             .await
             .into_iter()
             .for_each(|peer| self.content.hint(&entry.cid, peer));
-        let (repo, fetched) = (self.content.repo(), PinProgress::default());
+        let repo = self.content.repo();
+        let fetched = PinProgress::default();
         let quota = std::future::ready(self.catalog().allowance(entry)?);
         let unwanted = async {
             while self.catalog().get(&entry.id)?.is_some()
@@ -222,7 +222,8 @@ impl LocalRequests {
 
     /// Ends the holds that a crash or a hand-over has left. Returns whether any hold remains.
     pub async fn release_unused(&self) -> Result<bool, PinningError> {
-        let (mut after, mut remains) = (None, false);
+        let mut after = None;
+        let mut remains = false;
         loop {
             let mut page = self.content.repo().pins().holds_after(
                 Some(OwnerKind::Request),

@@ -39,13 +39,15 @@ impl Pinning {
         pin: Pin,
         replaces: Option<String>,
     ) -> Result<PinStatus, PinningError> {
-        let (root, created_ms) = (cid::parse(&pin.cid)?, self.cluster.time_in(Duration::ZERO));
+        let root = cid::parse(&pin.cid)?;
+        let created_ms = self.cluster.time_in(Duration::ZERO);
         // In the order of their times, in which a node hands them over to a cluster.
         let key = format!(
             "{created_ms:012x}{}",
             HEXLOWER.encode(&random::bytes::<10>())
         );
-        let (state, origins) = (RequestState::Pinning, origins(&pin.origins)?);
+        let state = RequestState::Pinning;
+        let origins = origins(&pin.origins)?;
         let entry = Entry {
             id: EntryId::new(&account.owner(), &key),
             created_ms,
@@ -82,7 +84,8 @@ impl Pinning {
     }
 
     async fn status_of(&self, account: &Account, key: &str) -> Result<PinStatus, PinningError> {
-        let (entry, mut delegates) = (self.entry(account, key).await?, Vec::new());
+        let entry = self.entry(account, key).await?;
+        let mut delegates = Vec::new();
         if entry.is_pending() && self.is_shared() {
             delegates = tokio::time::timeout(HOLDERS_WAIT, self.holders(entry.cid))
                 .await

@@ -38,7 +38,8 @@ pub(super) async fn run<'a>(
     list: &(dyn Fn(usize) -> Result<Vec<EntryId>, StateError> + Sync),
     step: &(dyn Fn(EntryId, u32) -> Step<'a> + Sync),
 ) {
-    let (mut turns, mut running) = (HashMap::<EntryId, Turn>::new(), HashSet::<EntryId>::new());
+    let mut turns = HashMap::<EntryId, Turn>::new();
+    let mut running = HashSet::<EntryId>::new();
     let mut steps = FuturesUnordered::new();
     loop {
         let began = time::now();

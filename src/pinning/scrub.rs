@@ -129,12 +129,11 @@ impl Scrub {
     }
 
     async fn pass(&self, position: Position) -> Result<(), PinningError> {
-        let (blocks, (segment, offset)) = (
-            self.content.repo().blocks(),
-            position.next.unwrap_or_default(),
-        );
-        let (mut next, end, mut saved) =
-            (Some(Cursor { segment, offset }), blocks.end(), time::now());
+        let blocks = self.content.repo().blocks();
+        let (segment, offset) = position.next.unwrap_or_default();
+        let mut next = Some(Cursor { segment, offset });
+        let end = blocks.end();
+        let mut saved = time::now();
         while let Some(from) = next.filter(|next| *next < end) {
             if saved.elapsed() >= SAVE_INTERVAL {
                 self.save(Position {
@@ -180,7 +179,8 @@ impl Scrub {
     }
 
     async fn save(&self, position: Position) -> Result<(), PinningError> {
-        let (table, mut batch) = (self.content.repo().soft().clone(), Batch::new());
+        let table = self.content.repo().soft().clone();
+        let mut batch = Batch::new();
         batch.put(TABLE, KEY, cbor::to_vec(&position));
         Ok(spawn_blocking(move || table.commit(batch, Durability::Lazy)).await??)
     }

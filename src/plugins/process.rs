@@ -59,7 +59,8 @@ pub(super) struct Process {
 
 impl Process {
     pub fn spawn(spec: &PluginSpec, host: &Host, tasks: &Tasks) -> Result<Process, Fault> {
-        let (words, credential) = (spec.command(), (host.issue)(spec).map_err(Fault::Start)?);
+        let words = spec.command();
+        let credential = (host.issue)(spec).map_err(Fault::Start)?;
         let mut command = Command::new(&words[0]);
         for (name, _) in std::env::vars_os() {
             if PRIVATE_PREFIXES
@@ -183,7 +184,8 @@ impl Process {
 }
 
 async fn log(plugin: String, errors: ChildStderr, secret: String, last: watch::Sender<String>) {
-    let (mut errors, mut line) = (BufReader::new(errors), Vec::new());
+    let mut errors = BufReader::new(errors);
+    let mut line = Vec::new();
     while (&mut errors)
         .take(MAX_TEXT_BYTES as u64)
         .read_until(b'\n', &mut line)

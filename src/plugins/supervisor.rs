@@ -55,7 +55,8 @@ impl Supervisor {
     }
 
     pub async fn run(mut self) {
-        let (mut status, tasks) = (self.plugin.status.subscribe(), self.tasks.clone());
+        let mut status = self.plugin.status.subscribe();
+        let tasks = self.tasks.clone();
         loop {
             let enabled = status.borrow().enabled;
             let mut process = None;
@@ -171,7 +172,8 @@ async fn call(
     if reply.is_closed() {
         return Ok(());
     }
-    let (name, method) = (call.name, call.method);
+    let name = call.name;
+    let method = call.method;
     let request = json!({"method": method, "args": call.args, "kwargs": call.kwargs}).to_string();
     let (result, outcome) = match process.request("call", &request, limit).await {
         Ok(result) => (

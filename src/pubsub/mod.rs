@@ -199,15 +199,14 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_slow_subscriber_is_told_what_it_missed_and_topics_are_limited() {
-        let (options, tasks) = (NetOptions::new(Keypair::generate_ed25519()), Tasks::new());
+        let options = NetOptions::new(Keypair::generate_ed25519());
+        let tasks = Tasks::new();
         let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
             .await
             .unwrap();
         let pubsub = Pubsub::new(net, &tasks);
-        let (mut slow, mut fast) = (
-            pubsub.subscribe("0").await.unwrap().boxed(),
-            pubsub.subscribe("0").await.unwrap().boxed(),
-        );
+        let mut slow = pubsub.subscribe("0").await.unwrap().boxed();
+        let mut fast = pubsub.subscribe("0").await.unwrap().boxed();
         for number in 0..QUEUE + 3 {
             pubsub
                 .publish("0", number.to_string().into())

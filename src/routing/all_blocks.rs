@@ -84,10 +84,8 @@ pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
     let saved = spawn_blocking(move || {
         cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok()
     });
-    let (round, waiting) = (
-        saved.await.ok().flatten().unwrap_or_default(),
-        Waiting::new(&shared, 0),
-    );
+    let round = saved.await.ok().flatten().unwrap_or_default();
+    let waiting = Waiting::new(&shared, 0);
     Announcer {
         blocks,
         soft,
@@ -145,7 +143,8 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
             .sweep
             .map(|(segment, offset, slice)| (end.min(Cursor { segment, offset }), slice));
         let (end, first_slice) = resumed.unwrap_or((end, 0));
-        let (mut sweep, mut listed) = (Sweep::new(&self.shared, first_slice), self.position());
+        let mut sweep = Sweep::new(&self.shared, first_slice);
+        let mut listed = self.position();
         while listed < end {
             let (cids, next) = self
                 .blocks
@@ -237,12 +236,15 @@ mod tests {
                 .unwrap();
             key
         };
-        let (moves, (sender, mut announced)) = (watch::Sender::new(0), mpsc::channel(1));
+        let moves = watch::Sender::new(0);
+        let (sender, mut announced) = mpsc::channel(1);
         let start = |fails_once: bool| {
-            let (tasks, sender, fails) =
-                (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
+            let tasks = Tasks::new();
+            let sender = sender.clone();
+            let fails = AtomicBool::new(fails_once);
             let publish = move |mut keys: Vec<Vec<u8>>| {
-                let (sender, fails) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
+                let sender = sender.clone();
+                let fails = fails.swap(false, Ordering::Relaxed);
                 keys.sort();
                 // The link is lost before the last key.
                 let failed = keys.split_off(keys.len() - usize::from(fails));
@@ -283,7 +285,8 @@ mod tests {
         );
         tasks.shutdown(RETRY).await;
 
-        let (third, fourth) = (put(3).await, put(4).await);
+        let third = put(3).await;
+        let fourth = put(4).await;
         let tasks = start(true);
         for key in BTreeSet::from([&third, &fourth]) {
             let keys = tokio::time::timeout(REANNOUNCE / 2, announced.recv()).await;
@@ -302,10 +305,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         Repo::init(folder.path()).unwrap();
         let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
-        let (moves, (sender, mut announced), tasks) =
-            (watch::Sender::new(0), mpsc::channel(1), Tasks::new());
+        let moves = watch::Sender::new(0);
+        let (sender, mut announced) = mpsc::channel(1);
+        let tasks = Tasks::new();
         let publish = move |keys| {
-            let (sender, (done, wait)) = (sender.clone(), tokio::sync::oneshot::channel::<()>());
+            let sender = sender.clone();
+            let (done, wait) = tokio::sync::oneshot::channel::<()>();
             async move {
                 sender.send((keys, done)).await.unwrap();
                 let _ = wait.await;
@@ -323,7 +328,8 @@ mod tests {
             ),
         );
         // Each block is stored while the one before is announced.
-        let (mut sizes, mut pending) = (Vec::new(), None);
+        let mut sizes = Vec::new();
+        let mut pending = None;
         for number in 0..3 {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
             repo.blocks()
@@ -361,8 +367,8 @@ mod tests {
             )
             .await
             .unwrap();
-        let (shared, (sender, mut announced)) =
-            (Arc::new(Announcements::default()), mpsc::channel(1));
+        let shared = Arc::new(Announcements::default());
+        let (sender, mut announced) = mpsc::channel(1);
         let publish = move |keys: Vec<Vec<u8>>| {
             let (done, wait) = tokio::sync::oneshot::channel::<()>();
             let slices: Vec<_> = keys
@@ -373,7 +379,9 @@ mod tests {
             futures::FutureExt::map(wait, |_| Vec::new())
         };
         let start = || {
-            let (tasks, blocks, soft) = (Tasks::new(), repo.blocks().clone(), repo.soft().clone());
+            let tasks = Tasks::new();
+            let blocks = repo.blocks().clone();
+            let soft = repo.soft().clone();
             tasks.spawn(
                 "announce",
                 announce(

@@ -52,7 +52,8 @@ pub(super) async fn sweep(
     failed: mpsc::Sender<Vec<Cid>>,
 ) -> io::Result<()> {
     shared.stat().swept = 0;
-    let (mut after, mut is_last) = (None, false);
+    let mut after = None;
+    let mut is_last = false;
     while !is_last {
         let mut sweep = Sweep::new(&shared, first_slice);
         is_last = collect(&pages, &mut after, &mut sweep).await;

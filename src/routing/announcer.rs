@@ -123,14 +123,16 @@ pub(super) async fn announcer(
     let mut recent = FuturesUnordered::new();
     let shared = progress.shared.clone();
     // The CIDs in `active` count themselves.
-    let (waiting, mut in_active) = (Waiting::new(&shared, 0), 0);
+    let waiting = Waiting::new(&shared, 0);
+    let mut in_active = 0;
     // False when the queue is full.
     let enqueue = |queue: &mut ProvideQueue, cid: Cid| {
         !is_announced(&cid) || queue.push(cid).then(|| shared.add_root(&cid)).is_some()
     };
     let (report_failed, mut failed) = mpsc::channel(1);
     let sweep_from = |slice, pages: Option<RootPages>| {
-        let (soft, failed) = (progress.soft.clone(), report_failed.clone());
+        let soft = progress.soft.clone();
+        let failed = report_failed.clone();
         Some(
             all_roots::sweep(
                 publisher.clone(),
@@ -338,8 +340,9 @@ mod tests {
                 .unwrap()
                 .cid()
         };
-        let ((later, from), (to, mut forwarded), tasks) =
-            (mpsc::channel(64), mpsc::channel(64), Tasks::new());
+        let (later, from) = mpsc::channel(64);
+        let (to, mut forwarded) = mpsc::channel(64);
+        let tasks = Tasks::new();
         tasks.spawn("forward", forward_in_bursts(from, to));
         let began = time::timer_now();
         later.send(cid(0)).await.unwrap();
@@ -395,7 +398,8 @@ mod tests {
             announce.send(*block.cid()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let (mut cids, mut announcements) = (0, 0);
+        let mut cids = 0;
+        let mut announcements = 0;
         while cids < CIDS {
             let next = tokio::time::timeout(Duration::from_secs(1), published.recv()).await;
             cids += next.expect("the rest is announced soon").unwrap();
@@ -506,7 +510,8 @@ mod tests {
                     .cid()
             })
             .collect();
-        let (progress, listed) = (progress(), all.clone());
+        let progress = progress();
+        let listed = all.clone();
         all_roots::save(progress.soft.clone(), Some(128)).await;
         let list: RootPages = Arc::new(move |after, _| {
             let start = listed
@@ -547,15 +552,17 @@ mod tests {
         let list: RootPages = Arc::new(move |after, _| {
             std::future::ready(Vec::from_iter(after.xor(Some(root)))).boxed()
         });
-        let ((sizes, mut published), (moves, addresses)) = (mpsc::channel(64), watch::channel(0));
+        let (sizes, mut published) = mpsc::channel(64);
+        let (moves, addresses) = watch::channel(0);
         let progress = Progress {
             addresses,
             ..progress()
         };
         let (_announce, intake) = mpsc::channel(64);
         let (peers, events) = broadcast::channel(1);
-        let ((lists, roots), clock, tasks) =
-            (watch::channel(None), progress.clock.clone(), Tasks::new());
+        let (lists, roots) = watch::channel(None);
+        let clock = progress.clock.clone();
+        let tasks = Tasks::new();
         tasks.spawn(
             "announce",
             announcer(CountingPublisher(sizes), events, intake, roots, progress),

@@ -154,7 +154,9 @@ mod tests {
     #[test]
     fn candidates_are_returned_once_and_those_in_backoff_last() {
         let own = PeerId::random();
-        let (a, b, c) = (PeerId::random(), PeerId::random(), PeerId::random());
+        let a = PeerId::random();
+        let b = PeerId::random();
+        let c = PeerId::random();
         let mut filter = CandidateFilter::new(own);
         assert_eq!(filter.admit(own, Fitness::Usable, 0), None);
         assert_eq!(filter.admit(a, Fitness::Usable, 1), Some(1));

@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn many_keys_are_announced_together() {
-        let (mut q, now) = (ProvideQueue::new(), time::now());
+        let mut q = ProvideQueue::new();
+        let now = time::now();
         (0..ALWAYS_TOGETHER as u32 - 1).for_each(|n| assert!(q.push(cid(n))));
         assert_eq!(q.pop_together(200).unwrap().len(), 1);
         (100..1000).for_each(|n| assert!(q.push(cid(n))));

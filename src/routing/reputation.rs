@@ -448,7 +448,8 @@ impl ReputationTable {
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     let mut input = crate::base::fuzz::Input(data);
-    let (peer, now_ms) = (PeerId::random(), input.number() >> 16);
+    let peer = PeerId::random();
+    let now_ms = input.number() >> 16;
     let mut all = ReputationTable::new();
     if !all.restore(&peer.to_bytes(), input.0) {
         return;
@@ -498,7 +499,8 @@ mod tests {
 
     #[test]
     fn the_rate_of_bursts_is_their_bytes_over_their_time() {
-        let (peer, mut table) = (PeerId::random(), ReputationTable::new());
+        let peer = PeerId::random();
+        let mut table = ReputationTable::new();
         // Ten messages of 100 kB every 100 ms.
         for took in [100_000, 0, 0, 0, 0, 0, 0, 0, 0, 0]
             .repeat(100)
@@ -522,7 +524,8 @@ mod tests {
 
     #[test]
     fn scores_decay_towards_neutral() {
-        let (good, bad) = (PeerId::random(), PeerId::random());
+        let good = PeerId::random();
+        let bad = PeerId::random();
         let mut table = ReputationTable::new();
         for _ in 0..20 {
             table.note(good, GOOD, T0, 0.0);
@@ -555,7 +558,8 @@ mod tests {
 
     #[test]
     fn bad_bytes_ban_and_unasked_bytes_are_charged() {
-        let (liar, flood) = (PeerId::random(), PeerId::random());
+        let liar = PeerId::random();
+        let flood = PeerId::random();
         let mut table = ReputationTable::new();
         for _ in 0..50 {
             table.note(liar, GOOD, T0, 0.0);
@@ -574,7 +578,8 @@ mod tests {
 
     #[test]
     fn a_stalling_provider_ranks_below_a_good_one_also_after_a_restart() {
-        let (stalling, good) = (PeerId::random(), PeerId::random());
+        let stalling = PeerId::random();
+        let good = PeerId::random();
         let mut table = ReputationTable::new();
         table.note(stalling, Observation::HaveWithoutDelivery, T0, 0.5);
         table.note(good, GOOD, T0, 0.5);
@@ -593,7 +598,8 @@ mod tests {
 
     #[test]
     fn a_ban_lasts_until_its_end_or_until_it_is_lifted() {
-        let (peer, mut table) = (PeerId::random(), ReputationTable::new());
+        let peer = PeerId::random();
+        let mut table = ReputationTable::new();
         table.ban(peer, T0 + 1000, T0);
         assert!(!table.usable(&peer, T0 + 999) && table.usable(&peer, T0 + 1000));
         assert_eq!(
@@ -679,11 +685,9 @@ mod tests {
 
     #[test]
     fn observations_neither_shorten_a_ban_nor_undo_its_end() {
-        let (peer, mut table, until) = (
-            PeerId::random(),
-            ReputationTable::new(),
-            T0 + 365 * 24 * 3_600_000,
-        );
+        let peer = PeerId::random();
+        let mut table = ReputationTable::new();
+        let until = T0 + 365 * 24 * 3_600_000;
         table.ban(peer, until, T0);
         table.note(peer, Observation::Unasked { bytes: 64 << 20 }, T0, 0.0);
         table.note(peer, Observation::BadBytes, T0, 0.0);

@@ -68,7 +68,8 @@ impl ReputationStore {
 
     /// Saves changed records every few seconds and when the tasks are stopped.
     pub fn save_in_background(&self, tasks: &Tasks) {
-        let (store, group) = (self.clone(), tasks.clone());
+        let store = self.clone();
+        let group = tasks.clone();
         tasks.spawn_graceful("save reputation", async move {
             let mut ticks = tokio::time::interval(SAVE_EVERY);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -169,7 +170,8 @@ impl ReputationStore {
 
     /// Whether a provider search returns a peer.
     pub fn fitness(&self, peer: &PeerId) -> Fitness {
-        let (table, now) = (self.table(), time::unix_ms());
+        let table = self.table();
+        let now = time::unix_ms();
         match table.score(peer, now).banned_until_ms {
             Some(_) => Fitness::Banned,
             None if table.usable(peer, now) => Fitness::Usable,
@@ -179,7 +181,8 @@ impl ReputationStore {
 
     /// Sorts peers, best first.
     pub fn rank(&self, peers: &mut [PeerId]) {
-        let (table, now) = (self.table(), time::unix_ms());
+        let table = self.table();
+        let now = time::unix_ms();
         rank::rank(peers, |p| PeerStatus {
             usable: table.usable(p, now),
             value: table.score(p, now).value,
@@ -189,7 +192,8 @@ impl ReputationStore {
     /// Those of `peers` that have delivered blocks, best first.
     pub fn deliverers(&self, peers: impl IntoIterator<Item = PeerId>) -> Vec<PeerId> {
         let mut known: Vec<PeerId> = {
-            let (table, now) = (self.table(), time::unix_ms());
+            let table = self.table();
+            let now = time::unix_ms();
             peers
                 .into_iter()
                 .filter(|p| table.has_delivered(p, now))

@@ -100,7 +100,8 @@ impl Routing {
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
         let announcements = Arc::new(Announcements::default());
-        let (addresses, clock) = (net.peers().address_changes(), Default::default());
+        let addresses = net.peers().address_changes();
+        let clock = Default::default();
         let progress = Progress {
             soft,
             shared: announcements.clone(),
@@ -150,7 +151,8 @@ impl Routing {
         gate: BoxFuture<'static, bool>,
     ) -> mpsc::Receiver<Candidate> {
         let (out, candidates) = mpsc::channel(CANDIDATES);
-        let (routing, cid) = (self.clone(), *cid);
+        let routing = self.clone();
+        let cid = *cid;
         self.inner.tasks.spawn("find", async move {
             let closed = out.clone();
             tokio::select! {
@@ -317,7 +319,8 @@ impl Routing {
 
     fn block_while_banned(&self, peer: PeerId) {
         self.inner.net.peers().block(peer);
-        let (net, reputation) = (self.inner.net.clone(), self.inner.reputation.clone());
+        let net = self.inner.net.clone();
+        let reputation = self.inner.reputation.clone();
         self.inner.tasks.spawn("end of a ban", async move {
             while let Some((_, until_ms)) = reputation
                 .blocked()
@@ -389,15 +392,11 @@ impl Routing {
 
     /// Announces every block too: those stored, new ones, and all again every twelve hours.
     pub(crate) fn provide_blocks(&self, blocks: Blocks, soft: Arc<dyn Kv>) {
-        let (dht, shared) = (
-            self.inner.net.dht().separate(),
-            self.inner.announcements.clone(),
-        );
+        let dht = self.inner.net.dht().separate();
+        let shared = self.inner.announcements.clone();
         let publish = move |keys| all_blocks::publish(dht.clone(), shared.clone(), keys);
-        let (addresses, shared) = (
-            self.inner.net.peers().address_changes(),
-            self.inner.announcements.clone(),
-        );
+        let addresses = self.inner.net.peers().address_changes();
+        let shared = self.inner.announcements.clone();
         self.inner.tasks.spawn(
             "announce blocks",
             all_blocks::announce(blocks, soft, shared, addresses, publish),

@@ -93,10 +93,8 @@ pub(crate) enum SpaceUse {
 /// Fails if writing `more` bytes to `file` would use the reserved space.
 pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::Result<()> {
     let disk = fstatvfs(file)?;
-    let (total, free) = (
-        disk.f_blocks.saturating_mul(disk.f_frsize),
-        disk.f_bavail.saturating_mul(disk.f_frsize),
-    );
+    let total = disk.f_blocks.saturating_mul(disk.f_frsize);
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let reserved = match usage {
         SpaceUse::Blocks => reserved(total),
         SpaceUse::Compaction => reserved(total) / 4,

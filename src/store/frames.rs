@@ -32,7 +32,8 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> Optio
 /// Whether `bytes` contain a valid frame with a sequence number of at least `number`, at any offset.
 pub(super) fn any_from(number: u64, bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> bool {
     // No magic has a zero byte, but a frame may end with some.
-    let (written, mut from) = (without_padding(bytes), 0);
+    let written = without_padding(bytes);
+    let mut from = 0;
     while let Some(found) = written
         .get(from..)
         .and_then(|rest| rest.windows(4).position(|w| w == magic))

@@ -173,7 +173,8 @@ mod tests {
         let keys = Keys::of(dir.path());
         assert!(keys.names().unwrap().is_empty());
         let new = || Keypair::generate_ed25519().to_protobuf_encoding().unwrap();
-        let (one, two) = (new(), new());
+        let one = new();
+        let two = new();
         assert!(keys.put("a cut one", &one[..9]).is_err());
         assert!(keys.put("my site", &one).unwrap());
         assert!(keys.put("ünder-way", &two).unwrap());

@@ -132,7 +132,8 @@ impl Repo {
             )
         });
         let (state, blocks) = opened?;
-        let (state, soft): (Arc<dyn Kv>, Arc<dyn Kv>) = (Arc::new(state), Arc::new(soft));
+        let state: Arc<dyn Kv> = Arc::new(state);
+        let soft: Arc<dyn Kv> = Arc::new(soft);
         let inner = Inner {
             dir: dir.into(),
             options,
@@ -344,10 +345,8 @@ impl Repo {
             }
             _ => Ok(()),
         };
-        let (log, gone) = (
-            self.inner.dir.join("raft"),
-            self.inner.dir.join("raft.gone"),
-        );
+        let log = self.inner.dir.join("raft");
+        let gone = self.inner.dir.join("raft.gone");
         removed(fs::remove_dir_all(&gone))?;
         removed(fs::remove_file(
             self.inner.dir.join(format!("{name}.journal")),
@@ -406,7 +405,8 @@ impl Repo {
                 .unwrap_or_else(PoisonError::into_inner);
             opened.values().filter_map(Weak::upgrade).collect()
         };
-        let (state, soft) = (Arc::clone(&self.inner.state), Arc::clone(&self.inner.soft));
+        let state = Arc::clone(&self.inner.state);
+        let soft = Arc::clone(&self.inner.soft);
         let flush = crate::base::spawn_blocking(move || {
             for kv in kvs.into_iter().chain([state, soft]) {
                 if let Err(e) = kv.sync() {

@@ -304,7 +304,8 @@ fn a_repo_without_its_pins_can_be_recovered_as_the_error_says() {
 
 #[test]
 fn a_redb_file_without_a_mark_for_its_journal_is_refused() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     used(dir.path());
     let journal = fs::read(dir.path().join("repo.journal")).unwrap();
     // As in layout 1, or after a crash before the journal was used.

@@ -28,7 +28,8 @@ pub(crate) struct TierAlert {
 impl Tiers {
     /// The open alerts, at most one of a name for a tier. Sends no request.
     pub fn alerts(&self) -> Vec<TierAlert> {
-        let (mut alerts, broken) = (Vec::new(), self.blocks().broken_packs());
+        let mut alerts = Vec::new();
+        let broken = self.blocks().broken_packs();
         for bucket in self.catalog.buckets() {
             let tier = bucket.spec.name.clone();
             alerts.extend(bucket.failure().or_else(|| {

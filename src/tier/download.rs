@@ -118,11 +118,9 @@ impl Downloads {
         if range.is_empty() {
             return Vec::new();
         }
-        let (first, last, now) = (
-            range.start / CHUNK_BYTES,
-            (range.end - 1) / CHUNK_BYTES,
-            time::now(),
-        );
+        let first = range.start / CHUNK_BYTES;
+        let last = (range.end - 1) / CHUNK_BYTES;
+        let now = time::now();
         let unread = || Chunk {
             reads: 0,
             last_read: now,
@@ -138,10 +136,8 @@ impl Downloads {
             return vec![(range.start, self.start(object, range.clone()))];
         }
         let mut whole = |number: u64| {
-            let (chunk, start) = (
-                chunks.get_or_insert_mut((object.pack, number), unread),
-                number * CHUNK_BYTES,
-            );
+            let chunk = chunks.get_or_insert_mut((object.pack, number), unread);
+            let start = number * CHUNK_BYTES;
             chunk.last_read = now;
             (
                 start,
@@ -159,11 +155,9 @@ impl Downloads {
     }
 
     fn start(&self, object: &Object, range: Range<u64>) -> Download {
-        let (bucket, name, permits) = (
-            object.bucket.clone(),
-            car_name(object.pack),
-            self.permits.clone(),
-        );
+        let bucket = object.bucket.clone();
+        let name = car_name(object.pack);
+        let permits = self.permits.clone();
         let (reply, result) = oneshot::channel();
         let task = AbortOnDropHandle::new(self.tasks.spawn("tier download", async move {
             let _permit = permits.acquire().await;

@@ -281,7 +281,8 @@ mod tests {
 
     #[test]
     fn an_index_locates_its_blocks_and_shows_any_damage() {
-        let (mut pack, mut links) = (NewPack::new(7), Vec::new());
+        let mut pack = NewPack::new(7);
+        let mut links = Vec::new();
         for size in [0, 1, 300] {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![9; size]).unwrap();
             pack.push(LinkedBlock {

@@ -350,10 +350,8 @@ impl Tiers {
     }
 
     async fn read_block(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block> {
-        let (object, range) = (
-            self.object(at.pack)?,
-            u64::from(at.offset)..u64::from(at.offset) + u64::from(size),
-        );
+        let object = self.object(at.pack)?;
+        let range = u64::from(at.offset)..u64::from(at.offset) + u64::from(size);
         if let Some(block) = verify(cid, self.downloads.read(&object, range.clone()).await?).await {
             return Ok(block);
         }
@@ -361,7 +359,8 @@ impl Tiers {
         verify(cid, self.downloads.read_anew(&object, range).await?)
             .await
             .ok_or_else(|| {
-                let (url, name) = (object.bucket.url(), format::car_name(at.pack));
+                let url = object.bucket.url();
+                let name = format::car_name(at.pack);
                 StoreError::tier(
                     Kind::Corrupt,
                     format!("{url}/{name} has other bytes at offset {}", at.offset),

@@ -70,7 +70,8 @@ impl Tiers {
     }
 
     async fn build(&self, cids: &mut &[Cid], archived: bool) -> Result<NewPack> {
-        let (mut pack, limit) = (NewPack::new(random::u64()), self.options.buffer_bytes());
+        let mut pack = NewPack::new(random::u64());
+        let limit = self.options.buffer_bytes();
         pack.car.reserve(limit as usize + MAX_BLOCK_BYTES);
         while pack.weight() < limit
             && let Some(cid) = cids.split_off_first()
@@ -222,7 +223,8 @@ impl Tiers {
         } else {
             self.blocks().census(HashSet::new()).await?
         };
-        let (mut sparse, mut repacked) = (HashSet::new(), 0);
+        let mut sparse = HashSet::new();
+        let mut repacked = 0;
         for (id, pack) in packs {
             match census.live.get(&id) {
                 None => {

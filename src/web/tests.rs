@@ -70,10 +70,8 @@ fn pages(release: Arc<Notify>) -> Handler {
 impl Site {
     async fn start(options: ServerOptions) -> Site {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, server) = (
-            listener.local_addr().unwrap(),
-            Server::new(listener, options),
-        );
+        let address = listener.local_addr().unwrap();
+        let server = Server::new(listener, options);
         let site = Site {
             address,
             server,
@@ -81,11 +79,9 @@ impl Site {
             release: Arc::default(),
             tasks: Tasks::new(),
         };
-        let (server, acceptor, tasks) = (
-            site.server.clone(),
-            site.acceptor.clone(),
-            site.tasks.clone(),
-        );
+        let server = site.server.clone();
+        let acceptor = site.acceptor.clone();
+        let tasks = site.tasks.clone();
         let pages = pages(site.release.clone());
         site.tasks.spawn("accept", async move {
             server.accept(pages, &acceptor, &tasks).await
@@ -304,7 +300,9 @@ const HELD: &str = "GET /held HTTP/1.1\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn slow_clients_time_out_and_slow_handlers_do_not() {
-    let (header_timeout, idle_timeout, stall_timeout) = (4 * SHORT, SHORT, Some(SHORT));
+    let header_timeout = 4 * SHORT;
+    let idle_timeout = SHORT;
+    let stall_timeout = Some(SHORT);
     let site = Site::start(ServerOptions {
         header_timeout,
         idle_timeout,
@@ -391,10 +389,8 @@ async fn one_address_cannot_keep_all_connections_busy() {
 #[tokio::test]
 async fn a_drained_acceptor_finishes_its_requests_while_another_serves() {
     let site = Site::start(ServerOptions::default()).await;
-    let (idle, held) = (
-        site.send("").await,
-        site.send("GET /held HTTP/1.1\r\n\r\n").await,
-    );
+    let idle = site.send("").await;
+    let held = site.send("GET /held HTTP/1.1\r\n\r\n").await;
     site.until(|seen| seen.in_flight() == 1).await;
     site.server
         .clone()

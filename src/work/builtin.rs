@@ -44,7 +44,8 @@ impl InputTask {
     ];
 
     async fn work(self, context: TaskContext) -> Result<TaskResult, WorkError> {
-        let (content, input) = (&context.content, context.input()?);
+        let content = &context.content;
+        let input = context.input()?;
         match self {
             InputTask::Fetch => {
                 content.fetch(&input).await?;

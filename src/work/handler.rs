@@ -91,8 +91,11 @@ impl TaskContext {
 
     /// Adds a line to what `task logs` shows of this attempt. Nothing is printed on a full disk.
     pub async fn print(&self, line: impl Into<String>) {
-        let (printer, mut line) = (self.printed.clone(), line.into());
-        let (repo, task, fence) = (self.content.repo().dir().to_owned(), self.task, self.fence);
+        let printer = self.printed.clone();
+        let mut line = line.into();
+        let repo = self.content.repo().dir().to_owned();
+        let task = self.task;
+        let fence = self.fence;
         line.push('\n');
         let writing = crate::base::spawn_blocking(move || {
             printer.print(&repo, &task, &fence, line.as_bytes())

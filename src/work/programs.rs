@@ -78,10 +78,8 @@ impl Programs {
     }
 
     fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
-        let (shared, mut tables) = (
-            settings.task_programs(&Config::new(&self.repo))?,
-            settings.handler_tables()?,
-        );
+        let shared = settings.task_programs(&Config::new(&self.repo))?;
+        let mut tables = settings.handler_tables()?;
         let authors = settings.program_authors();
         let command = vec![super::process::SENT_PROGRAM.into()];
         tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
@@ -214,7 +212,8 @@ impl Programs {
             found,
             advice: advice.map(Into::into),
         };
-        let (mut notes, handlers) = (Vec::new(), self.loaded().handlers.clone());
+        let mut notes = Vec::new();
+        let handlers = self.loaded().handlers.clone();
         if let Some(error) = &self.loaded().error {
             notes.push(note(
                 format!("The changed handlers are not in force: {error}."),

@@ -84,11 +84,9 @@ fn cluster_owner(task: &TaskId, fence: &Fence) -> Owner {
 impl TaskRunner {
     /// A runner for the kinds of `registry`, with at most `capacity` concurrent attempts (enforced by the leader).
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
-        let (registry, copies, capacity) = (
-            Arc::new(registry),
-            Arc::new(Throttle::unlimited()),
-            capacity.max(1),
-        );
+        let registry = Arc::new(registry);
+        let copies = Arc::new(Throttle::unlimited());
+        let capacity = capacity.max(1);
         let here = Arc::new(Semaphore::new(capacity as usize));
         let copier = Arc::new(Copier::new(&content.with_throttle(copies.clone())));
         TaskRunner {
@@ -124,17 +122,18 @@ impl TaskRunner {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let (author, cluster) = (self.peer(), NO_CLUSTER);
-        let (needs, program) = (
-            Needs::of(&params).unwrap_or_default(),
-            self.registry.program(&kind),
-        );
+        let author = self.peer();
+        let cluster = NO_CLUSTER;
+        let needs = Needs::of(&params).unwrap_or_default();
+        let program = self.registry.program(&kind);
         let cores = needs
             .amounts()
             .find(|(name, _)| *name == "cores")
             .map_or(1, |(_, cores)| cores);
         let slots = cores.clamp(1, self.capacity.into()) as u32;
-        let (nonce, not_after_ms, priority) = ([0; 16], u64::MAX, 0);
+        let nonce = [0; 16];
+        let not_after_ms = u64::MAX;
+        let priority = 0;
         let spec = TaskSpec {
             cluster,
             author,
@@ -214,10 +213,8 @@ impl TaskRunner {
     ) -> BoxFuture<'static, TaskOutcome> {
         let runner = self.clone();
         Box::pin(async move {
-            let (owner, kind) = (
-                attempt_owner(&assignment.task, &assignment.fence),
-                assignment.spec.kind.clone(),
-            );
+            let owner = attempt_owner(&assignment.task, &assignment.fence);
+            let kind = assignment.spec.kind.clone();
             let ended = runner.attempt(assignment, &owner, slot).await;
             runner.note_end(&kind, &ended, is_retry);
             match ended {
@@ -419,7 +416,8 @@ impl DataPlane for TaskRunner {
     }
 
     fn kinds(&self) -> Vec<String> {
-        let (suspensions, now) = (self.suspensions(), boot_ms());
+        let suspensions = self.suspensions();
+        let now = boot_ms();
         let mut kinds = self.registry.kinds();
         for kind in kinds
             .iter_mut()
@@ -507,7 +505,8 @@ impl DataPlane for TaskRunner {
             return Box::pin(async {});
         };
         self.hint_author(&input, spec);
-        let (content, budget) = (self.content_for(spec), self.prefetches.clone());
+        let content = self.content_for(spec);
+        let budget = self.prefetches.clone();
         Box::pin(async move {
             if let Err(error) = content.prefetch(input, &budget).await {
                 tracing::debug!(%input, %error, "a task's input is not prefetched; its attempt fetches it");
@@ -518,7 +517,8 @@ impl DataPlane for TaskRunner {
     fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()> {
         let runner = self.clone();
         Box::pin(async move {
-            let (attempt, cluster) = (attempt_owner(&task, &fence), cluster_owner(&task, &fence));
+            let attempt = attempt_owner(&task, &fence);
+            let cluster = cluster_owner(&task, &fence);
             let Some(cid) = result else {
                 return runner.release(&attempt).await;
             };

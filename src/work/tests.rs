@@ -138,7 +138,8 @@ async fn word_count_output_is_retained_until_released() {
     assert!(fixture.work.holds(input.cid).await);
 
     let run = assignment("word-count", Some(input.cid), 5);
-    let (task, fence) = (run.task, run.fence);
+    let task = run.task;
+    let fence = run.fence;
     let Outcome::Success {
         result: Some(cid),
         bytes,
@@ -221,7 +222,8 @@ async fn refused_and_stopped_attempts_hold_nothing() {
         .await
         .unwrap();
     let run = assignment("word-count", Some(input.cid), 5);
-    let (task, fence) = (run.task, run.fence);
+    let task = run.task;
+    let fence = run.fence;
     assert!(matches!(
         fixture.work.start(run).await,
         Outcome::Success { .. }
@@ -257,13 +259,11 @@ async fn refused_and_stopped_attempts_hold_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_input_of_a_running_attempt_is_not_collected() {
     let fixture = fixture();
-    let (content, unpinned) = (
-        &fixture.content,
-        AddOptions {
-            pin: false,
-            ..AddOptions::default()
-        },
-    );
+    let content = &fixture.content;
+    let unpinned = AddOptions {
+        pin: false,
+        ..AddOptions::default()
+    };
     let input = content
         .add_bytes(vec![7; 1_000_000], unpinned)
         .await

@@ -46,7 +46,9 @@ impl WordCounter {
     /// Counts the next bytes of the file.
     pub fn data(&mut self, bytes: &[u8]) {
         self.counts.bytes += bytes.len() as u64;
-        let (mut lines, mut words, mut before) = (0u64, 0u64, self.in_word);
+        let mut lines = 0u64;
+        let mut words = 0u64;
+        let mut before = self.in_word;
         for byte in bytes {
             let now = !matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r');
             lines += u64::from(*byte == b'\n');

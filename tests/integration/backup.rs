@@ -6,7 +6,8 @@ use crate::common::{Daemon, Start, binary, binary_path, program};
 
 #[test]
 fn a_failed_backup_leaves_no_file_and_can_be_repeated() {
-    let (repo, backups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let repo = tempfile::tempdir().unwrap();
+    let backups = tempfile::tempdir().unwrap();
     let master = Daemon::start(
         repo.path(),
         &Start {

@@ -993,7 +993,8 @@ fn an_interrupted_get_leaves_no_files() {
             ..Start::default()
         },
     );
-    let (tree, out) = (folder.path().join("tree"), folder.path().join("out"));
+    let tree = folder.path().join("tree");
+    let out = folder.path().join("out");
     std::fs::create_dir_all(&tree).unwrap();
     std::fs::create_dir_all(&out).unwrap();
     std::fs::write(tree.join("first"), vec![1; 3_000_000]).unwrap();
@@ -1004,7 +1005,8 @@ fn an_interrupted_get_leaves_no_files() {
             .unwrap()
             .to_owned()
     };
-    let (whole, last) = (add(&tree), add(&tree.join("last")));
+    let whole = add(&tree);
+    let last = add(&tree.join("last"));
     daemon.ok(&["block", "rm", &last]);
     for (signal, archive) in [(Signal::INT, false), (Signal::TERM, true)] {
         let mut get = binary();
@@ -1109,7 +1111,9 @@ fn seen(daemon: &Daemon, args: &[&str]) -> String {
     let mut child = command.stdout(std::process::Stdio::null()).spawn().unwrap();
     // Reading a pseudo-terminal ends with EIO once no process has it open.
     drop(command);
-    let (mut master, mut seen, mut piece) = (std::fs::File::from(master), Vec::new(), [0; 4096]);
+    let mut master = std::fs::File::from(master);
+    let mut seen = Vec::new();
+    let mut piece = [0; 4096];
     while let Ok(count @ 1..) = master.read(&mut piece) {
         seen.extend_from_slice(&piece[..count]);
     }

@@ -20,7 +20,9 @@ fn layers(root: &Path) -> BTreeMap<String, u32> {
 
 /// Every path in the code, with the braces of `use` expanded.
 fn paths(code: &str) -> Vec<String> {
-    let (mut found, mut prefixes, mut word) = (Vec::new(), Vec::<String>::new(), String::new());
+    let mut found = Vec::new();
+    let mut prefixes = Vec::<String>::new();
+    let mut word = String::new();
     for c in code.replace(" as ", "::").chars() {
         if c.is_alphanumeric() || c == '_' || c == ':' {
             word.push(c);
@@ -72,7 +74,9 @@ fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
 #[test]
 fn folders_of_the_cluster_import_only_from_lower_layers() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (layers, dir, mut wrong) = (layers(root), root.join("src/cluster"), Vec::new());
+    let layers = layers(root);
+    let dir = root.join("src/cluster");
+    let mut wrong = Vec::new();
     assert!(
         layers.keys().all(|folder| dir.join(folder).is_dir()),
         "{layers:?}"

@@ -19,7 +19,8 @@ fn table() -> String {
             .to_owned();
     let default = Config::new("/repo");
     for key in KEYS {
-        let (shown, allowed) = (key.shown(&default), key.shape.allowed());
+        let shown = key.shown(&default);
+        let allowed = key.shape.allowed();
         writeln!(
             out,
             "| `{}` | {shown} | {allowed} | `{}` | {} |",
@@ -404,10 +405,8 @@ fn effective_settings_can_be_saved_and_loaded() {
 fn saving_settings_preserves_symlinks_and_modes() {
     use std::os::unix::fs::PermissionsExt;
     let sandbox = Sandbox::new();
-    let (real, link) = (
-        sandbox.folder.path().join("real.yaml"),
-        sandbox.folder.path().join("link.yaml"),
-    );
+    let real = sandbox.folder.path().join("real.yaml");
+    let link = sandbox.folder.path().join("link.yaml");
     fs::write(&real, "role: worker\n").unwrap();
     fs::set_permissions(&real, fs::Permissions::from_mode(0o640)).unwrap();
     std::os::unix::fs::symlink(&real, &link).unwrap();

@@ -26,7 +26,8 @@ fn write(file: &Path, chunks: usize) {
 /// Pins each entry of `folder`, and watches the worker until it has `chunks` chunks. A slow machine only fetches less.
 fn assert_copied_within_rate(folder: &Path, chunks: usize) {
     let cluster = Cluster::start(1, 1);
-    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
     master.ok(&[
         "cluster",
         "config",

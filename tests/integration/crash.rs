@@ -181,7 +181,8 @@ fn collect(api: &str, acknowledged: &Acknowledged) {
 fn killed_while_writing(collected: bool) {
     let mut random = Random::new();
     let folder = tempfile::tempdir().unwrap();
-    let (repo, scratch) = (folder.path().join("repo"), folder.path());
+    let repo = folder.path().join("repo");
+    let scratch = folder.path();
     let acknowledged = Acknowledged {
         collected,
         ..Acknowledged::default()
@@ -204,16 +205,16 @@ fn killed_while_writing(collected: bool) {
         check(&daemon, &acknowledged);
         let before = acknowledged.files.lock().unwrap().len();
         // Waits for further acknowledgements first: a kill before any would test nothing.
-        let (enough, moment) = (
-            1 + random.below(8) as usize,
-            Duration::from_micros(random.below(150_000)),
-        );
+        let enough = 1 + random.below(8) as usize;
+        let moment = Duration::from_micros(random.below(150_000));
         acknowledged.stop.store(false, Ordering::Relaxed);
         let api = daemon.api.clone();
         std::thread::scope(|scope| {
             let _ending = StopOnDrop(&acknowledged);
             for client in 0..CLIENTS {
-                let (api, acknowledged, from) = (&api, &acknowledged, next + client * 1000);
+                let api = &api;
+                let acknowledged = &acknowledged;
+                let from = next + client * 1000;
                 scope.spawn(move || write(api, scratch, from..from + 1000, acknowledged));
             }
             if collected {
@@ -317,18 +318,14 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
         };
         let first = random.below(3) as usize;
         let victims: Vec<usize> = (0..victims).map(|n| (first + n) % 3).collect();
-        let (enough, moment) = (
-            count() + 4 + random.below(8) as usize,
-            Duration::from_micros(random.below(150_000)),
-        );
-        let (apis, stop) = (
-            cluster
-                .masters
-                .iter()
-                .map(|m| m.api.clone())
-                .collect::<Vec<_>>(),
-            AtomicBool::new(false),
-        );
+        let enough = count() + 4 + random.below(8) as usize;
+        let moment = Duration::from_micros(random.below(150_000));
+        let apis = cluster
+            .masters
+            .iter()
+            .map(|m| m.api.clone())
+            .collect::<Vec<_>>();
+        let stop = AtomicBool::new(false);
         for (master, term) in cluster.masters.iter().zip(&mut terms) {
             *term = master.json(&["cluster", "status"])["term"]
                 .as_u64()
@@ -336,7 +333,9 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
         }
         std::thread::scope(|scope| {
             for client in 0..CLIENTS {
-                let (apis, accepted, stop) = (&apis, &accepted, &stop);
+                let apis = &apis;
+                let accepted = &accepted;
+                let stop = &stop;
                 scope.spawn(move || submit(apis, client, accepted, stop));
             }
             eventually("tasks are accepted", || (count() >= enough).then_some(()));
@@ -628,10 +627,8 @@ const WRITER: &str = "CRASH_WRITER_REPO";
 fn writer() {
     let repo = std::env::var(WRITER).expect("the test that kills it names a repo");
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let (repo, run) = (
-        content::open(Path::new(&repo)).unwrap(),
-        std::env::var("CRASH_WRITER_RUN").unwrap(),
-    );
+    let repo = content::open(Path::new(&repo)).unwrap();
+    let run = std::env::var("CRASH_WRITER_RUN").unwrap();
     let ended = runtime.block_on(content::write(repo, run.parse().unwrap()));
     panic!("it is to continue until it is killed: {ended:?}");
 }
@@ -736,10 +733,8 @@ fn adds_pins_files_and_compaction_survive_kills() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (enough, moment) = (
-            10 + random.below(60),
-            Duration::from_micros(random.below(100_000)),
-        );
+        let enough = 10 + random.below(60);
+        let moment = Duration::from_micros(random.below(100_000));
         let mut lines = BufReader::new(writer.stdout.take().unwrap()).lines();
         let mut acknowledged = 0;
         for line in lines.by_ref().map_while(Result::ok) {

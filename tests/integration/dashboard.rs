@@ -62,10 +62,8 @@ fn the_files_need_no_token_and_are_small_and_cached() {
             status == 200 && head.contains("default-src 'none'") && !head.contains("unsafe"),
             "{head}"
         );
-        let (gzipped, mut unpacked) = (
-            http_bytes(&daemon, &request, &[("Accept-Encoding", "br, gzip")], "").2,
-            vec![],
-        );
+        let gzipped = http_bytes(&daemon, &request, &[("Accept-Encoding", "br, gzip")], "").2;
+        let mut unpacked = vec![];
         flate2::read::GzDecoder::new(&gzipped[..])
             .read_to_end(&mut unpacked)
             .unwrap();

@@ -162,10 +162,8 @@ fn a_failing_demo_names_the_step_and_cleans_up() {
         .arg(input.path())
         .output()
         .unwrap();
-    let (said, why) = (
-        String::from_utf8_lossy(&out.stdout),
-        String::from_utf8_lossy(&out.stderr),
-    );
+    let said = String::from_utf8_lossy(&out.stdout);
+    let why = String::from_utf8_lossy(&out.stderr);
     assert_eq!(out.status.code(), Some(1), "{said}\n{why}");
     assert!(
         why.contains("Verdict: FAILED") && why.contains("socket"),

@@ -39,19 +39,15 @@ impl Follower {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let (out, errors) = (
-            BufReader::new(child.stdout.take().unwrap()),
-            BufReader::new(child.stderr.take().unwrap()),
-        );
-        let (mut follower, mut said) = (
-            Follower {
-                child,
-                out,
-                errors,
-                seen: Vec::new(),
-            },
-            String::new(),
-        );
+        let out = BufReader::new(child.stdout.take().unwrap());
+        let errors = BufReader::new(child.stderr.take().unwrap());
+        let mut follower = Follower {
+            child,
+            out,
+            errors,
+            seen: Vec::new(),
+        };
+        let mut said = String::new();
         follower.errors.read_line(&mut said).unwrap();
         assert!(said.starts_with("waiting for"), "{said}");
         follower
@@ -91,7 +87,8 @@ impl Follower {
 
     /// The rest of its output, when it has ended.
     pub fn output(mut self) -> std::process::Output {
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         self.out.read_to_end(&mut stdout).unwrap();
         self.errors.read_to_end(&mut stderr).unwrap();
         std::process::Output {
@@ -197,11 +194,9 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let [node, other] =
         ["node", "other"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
-    let (mut command, mut events, mut socket) = (
-        Follower::start(&node, &["events"]),
-        sse(&node, ""),
-        websocket(&node, None).unwrap(),
-    );
+    let mut command = Follower::start(&node, &["events"]);
+    let mut events = sse(&node, "");
+    let mut socket = websocket(&node, None).unwrap();
     assert_eq!(
         [&events()["type"], &message(&mut socket)["type"]],
         ["heartbeat"; 2]
@@ -292,7 +287,8 @@ fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
 #[test]
 fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_cluster() {
     let cluster = Cluster::start(1, 1);
-    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
     let mut followers =
         [master, &cluster.leecher, worker].map(|member| Follower::start(member, &["events"]));
     let cid = add(master, "three short words");
@@ -322,10 +318,8 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
     master.ok(&["cluster", "pin", "rm", &cid]);
     followers[2].has("copy.removed", json!({"cid": cid}));
 
-    let (folder, token) = (
-        tempfile::tempdir().unwrap(),
-        master.json(&["cluster", "token", "create", "--role", "master"]),
-    );
+    let folder = tempfile::tempdir().unwrap();
+    let token = master.json(&["cluster", "token", "create", "--role", "master"]);
     let address = master.address();
     let join = vec![
         "--join",

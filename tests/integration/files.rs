@@ -220,7 +220,8 @@ fn work(cli: &Cli, folder: &Path) {
 fn the_files_tree_works_with_and_without_a_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let alone = folder.path().join("alone");
-    let (repo, at) = (folder.path().join("served"), alone.to_str().unwrap());
+    let repo = folder.path().join("served");
+    let at = alone.to_str().unwrap();
     Cli {
         to: &["--repo", at],
     }

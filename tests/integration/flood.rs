@@ -56,10 +56,8 @@ fn peak(daemon: &Daemon) -> u64 {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_idle_quic_connection_takes_little_memory() {
     const PEERS: u64 = 150;
-    let (folder, runtime) = (
-        tempfile::tempdir().unwrap(),
-        tokio::runtime::Runtime::new().unwrap(),
-    );
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let settings = folder.path().join("config.yaml");
     fs::write(&settings, "swarm:\n  idle_timeout: 1h\n").unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
@@ -118,7 +116,8 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     };
     let [server, client] =
         ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
-    let (target, keypair) = (socket_address(&server), Keypair::generate_ed25519());
+    let target = socket_address(&server);
+    let keypair = Keypair::generate_ed25519();
     let tls = QuicClientConfig::try_from(libp2p::tls::make_client_config(&keypair, None).unwrap())
         .unwrap();
     let config = quinn_proto::ClientConfig::new(Arc::new(tls));
@@ -126,7 +125,8 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     // No time passes for these connections.
     #[allow(clippy::disallowed_methods)]
     let now = std::time::Instant::now();
-    let (socket, mut answer) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 2048]);
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut answer = [0; 2048];
     socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     // More than `swarm.pending_connections`. As if their senders were forged, they ignore the answer.
     for _ in 0..400 {
@@ -170,13 +170,15 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
             .unwrap()
             .to_owned()
     };
-    let (quiet, loud) = (add("quiet"), add("in a flood"));
+    let quiet = add("quiet");
+    let loud = add("in a flood");
     let fetch = |cid: &str| timed(|| client.json(&["pin", "add", cid])).1;
     let alone = fetch(&quiet);
     let before = peak(&server);
 
     let target = socket_address(&server);
-    let (attempts, done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let attempts = AtomicUsize::new(0);
+    let done = AtomicBool::new(false);
     let flooded = std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {

@@ -177,7 +177,8 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
 #[test]
 fn car_archives_round_trip() {
     let folder = tempfile::tempdir().unwrap();
-    let (one, two) = (repo(&folder, "one"), repo(&folder, "two"));
+    let one = repo(&folder, "one");
+    let two = repo(&folder, "two");
     let tree = folder.path().join("tree");
     std::fs::create_dir_all(tree.join("sub")).unwrap();
     std::fs::write(tree.join("big"), vec![3; 1_000_000]).unwrap();

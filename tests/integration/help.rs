@@ -89,7 +89,8 @@ fn section<'a>(text: &'a str, title: &str) -> Vec<&'a str> {
 
 /// All pages, the root's first.
 fn pages() -> Vec<Page> {
-    let (mut pages, mut open) = (Vec::new(), vec![Vec::new()]);
+    let mut pages = Vec::new();
+    let mut open = vec![Vec::new()];
     while let Some(command) = open.pop() {
         let text = help(&command);
         let titles = text.lines().filter(|line| line.ends_with("Commands:"));
@@ -257,7 +258,8 @@ impl World {
         // With the files tree as it is now: an import puts no other one in its place.
         ok(&["repo", "export", "monday"]);
 
-        let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+        let master = &cluster.masters[0];
+        let worker = &cluster.workers[0];
         let notes = template.join("notes.txt");
         let added = worker.json(&["add", notes.to_str().unwrap()]);
         let text_cid = added["cid"].as_str().unwrap().to_owned();
@@ -346,10 +348,8 @@ impl World {
             Regex::new(r"ipfs-kit((?: --?[a-z-]+ [^ |]+)*?) ([a-z][a-z-]*)(?: ([a-z][a-z-]*))?")
                 .unwrap();
         let called = commands.captures(example).ok_or("no command in it")?;
-        let (command, sub) = (
-            called[2].to_owned(),
-            called.get(3).map_or("", |sub| sub.as_str()),
-        );
+        let command = called[2].to_owned();
+        let sub = called.get(3).map_or("", |sub| sub.as_str());
         let at = self.folder.path().join(format!("run-{number}"));
         copied(&self.template, &at);
         let online = [
@@ -443,11 +443,9 @@ impl World {
 
     /// What has to be so before an example can do what it says.
     fn before(&self, page: &[String], line: &str) -> Vec<Vec<&str>> {
-        let (folder, second, file) = (
-            self.folder_cid.as_str(),
-            self.second_cid.as_str(),
-            self.file_cid.as_str(),
-        );
+        let folder = self.folder_cid.as_str();
+        let second = self.second_cid.as_str();
+        let file = self.file_cid.as_str();
         match page
             .iter()
             .map(String::as_str)
@@ -543,7 +541,8 @@ fn every_command_has_examples_that_do_what_they_say() {
         all.extend(here.map(|line| (page, line.clone())));
     }
     assert!(all.len() > 100, "examples are found: {}", all.len());
-    let (next, failed) = (Mutex::new(all.iter().enumerate()), Mutex::new(Vec::new()));
+    let next = Mutex::new(all.iter().enumerate());
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {

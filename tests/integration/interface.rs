@@ -298,9 +298,11 @@ fn settings_are_read_from_the_file_and_from_their_variables() {
             .map(|setting| (text(setting, "key"), text(setting, "origin")))
             .collect()
     };
-    let (from_file, from_variables) = (origins(false), origins(true));
+    let from_file = origins(false);
+    let from_variables = origins(true);
     for (name, [variable, _]) in &released.settings {
-        let (file, set) = (from_file.get(name), from_variables.get(name));
+        let file = from_file.get(name);
+        let set = from_variables.get(name);
         assert!(
             file.is_some_and(|origin| origin.contains("settings.json")),
             "{name} in the file: {file:?}"

@@ -152,7 +152,8 @@ fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
     let first = founder(folder.path(), "again");
     let address = first.address();
     for role in ["worker", "master"] {
-        let (token, repo) = (token(&first, role), folder.path().join(role));
+        let token = token(&first, role);
+        let repo = folder.path().join(role);
         let start = Start {
             join: Some((&address, &token, role)),
             namespace: "again",
@@ -180,7 +181,8 @@ fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
 fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "new-key");
-    let (address, token) = (master.address(), token(&master, "worker"));
+    let address = master.address();
+    let token = token(&master, "worker");
     let start = Start {
         join: Some((&address, &token, "worker")),
         namespace: "new-key",
@@ -214,12 +216,11 @@ fn logged_settings(
 fn a_joiner_waits_for_its_token_file_and_its_master() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "late");
-    let (swarm, token, token_file) = (
-        master.swarm[0].clone(),
-        token(&master, "worker"),
-        folder.path().join("token"),
-    );
-    let (master, repo) = (master.stop(), folder.path().join("worker"));
+    let swarm = master.swarm[0].clone();
+    let token = token(&master, "worker");
+    let token_file = folder.path().join("token");
+    let master = master.stop();
+    let repo = folder.path().join("worker");
     let settings = format!("cluster: {{join: [{swarm}], token_file: {token_file:?}}}");
     let (settings, log) = logged_settings(folder.path(), "worker", &settings);
     let start = |extra| {
@@ -287,7 +288,8 @@ fn a_joiner_waits_for_its_token_file_and_its_master() {
 fn a_running_member_finds_a_restored_master_at_its_join_address() {
     let folder = tempfile::tempdir().unwrap();
     let lost = founder(folder.path(), "restored");
-    let (swarm, token) = (lost.swarm[0].clone(), token(&lost, "worker"));
+    let swarm = lost.swarm[0].clone();
+    let token = token(&lost, "worker");
     let start = Start {
         join: Some((&swarm, &token, "worker")),
         namespace: "restored",
@@ -362,7 +364,8 @@ fn cloned_members_do_not_flood_the_logs() {
     };
     let (master, log) = start("master", None);
     master.ok(&["cluster", "init"]);
-    let (address, token) = (master.address(), token(&master, "worker"));
+    let address = master.address();
+    let token = token(&master, "worker");
     let repo = start("worker", Some((address.as_str(), token.as_str(), "worker")))
         .0
         .stop();

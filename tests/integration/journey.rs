@@ -325,7 +325,8 @@ fn counter(daemon: &Daemon, name: &str) -> u64 {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_late_outcome_of_a_stopped_worker_is_refused() {
     let cluster = Cluster::start(1, 2);
-    let (master, texts) = (&cluster.masters[0], tempfile::tempdir().unwrap());
+    let master = &cluster.masters[0];
+    let texts = tempfile::tempdir().unwrap();
     // A directory with a hundred links to one file: little data to transfer, much to count.
     let line = "five words in one line\n";
     let text = texts.path().join("text");
@@ -388,7 +389,8 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
     assert!(fence(&after) > fence(&before), "{before} {after}");
     let counted: Value =
         serde_json::from_slice(&cluster.leecher.ok(&["task", "result", &task])).unwrap();
-    let (files, bytes) = (100, 100 * 150_000 * line.len());
+    let files = 100;
+    let bytes = 100 * 150_000 * line.len();
     assert_eq!(
         counted,
         serde_json::json!({"files": files, "bytes": bytes, "lines": 15_000_000, "words": 75_000_000})
@@ -578,7 +580,8 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
         .as_str()
         .unwrap()
         .to_owned();
-    let (peer, old) = (holder.peer.clone(), holder.swarm[0].clone());
+    let peer = holder.peer.clone();
+    let old = holder.swarm[0].clone();
     let repo = holder.stop();
 
     let seeker = Daemon::start(&folder.path().join("b"), &start);
@@ -639,11 +642,9 @@ fn dht_namespaces_are_separate() {
             },
         )
     };
-    let (one, near, far) = (
-        start("one", "here"),
-        start("near", "here"),
-        start("far", "elsewhere"),
-    );
+    let one = start("one", "here");
+    let near = start("near", "here");
+    let far = start("far", "elsewhere");
     let speaks =
         |daemon: &Daemon, name: &str| daemon.json(&["id"])["protocols"].to_string().contains(name);
     assert!(speaks(&one, "/ipfs-kit/here/kad/1.0.0") && !speaks(&one, "/ipfs/lan/kad/1.0.0"));

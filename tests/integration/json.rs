@@ -336,10 +336,8 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 }
 
 fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let (server, key) = (
-        crate::s3_server::Server::start(),
-        write(&at("s3.key"), crate::s3_server::KEY),
-    );
+    let server = crate::s3_server::Server::start();
+    let key = write(&at("s3.key"), crate::s3_server::KEY);
     let daemon = common::Daemon::start(
         &at("tiered"),
         &common::Start {
@@ -647,7 +645,8 @@ fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
 /// Changes of a cluster's members, while the others continue.
 fn members(printed: &mut Printed) {
     let cluster = Cluster::start(3, 1);
-    let (masters, worker) = (&cluster.masters, &cluster.workers[0]);
+    let masters = &cluster.masters;
+    let worker = &cluster.workers[0];
     let mut run = |at: &common::Daemon, command: &str, args: &[&str]| {
         let value = printed.run(&["--api-url", &at.api], command, args);
         at.status_when("a leader", |status| status["leader"].is_string());
@@ -826,7 +825,9 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         "{restored}"
     );
     let cluster = Cluster::start(1, 1);
-    let (master, worker, leecher) = (&cluster.masters[0], &cluster.workers[0], &cluster.leecher);
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
+    let leecher = &cluster.leecher;
     let api = |daemon: &common::Daemon| ["--api-url".to_owned(), daemon.api.clone()];
     let mut run = |daemon: &common::Daemon, command: &str, args: &[&str]| {
         let base = api(daemon);

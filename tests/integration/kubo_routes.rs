@@ -131,7 +131,8 @@ fn a_missing_pin_has_kubos_message_and_our_command_names_it() {
 
 #[test]
 fn a_node_lists_the_protocols_that_its_peers_see() {
-    let (one, two) = (start(), start());
+    let one = start();
+    let two = start();
     one.0.ok(&["connect", &two.0.address()]);
     let remote = format!("id?arg={}", two.0.peer);
     eventually("the lists agree", || {

@@ -45,11 +45,9 @@ async fn client(
             break;
         }
         let api = apis.lock().unwrap()[at % 3].clone();
-        let (write, new, begun) = (
-            turn % 5 < 2,
-            next.fetch_add(1, Ordering::Relaxed),
-            time::now(),
-        );
+        let write = turn % 5 < 2;
+        let new = next.fetch_add(1, Ordering::Relaxed);
+        let begun = time::now();
         let asked = async {
             let client = Client::connect(&api).ok()?;
             let setting = match write {
@@ -88,7 +86,8 @@ async fn client(
 
 /// Revisions give the only order that the writes can have had; it must agree with the clock and with what was read.
 fn check(mut history: Vec<Operation>) {
-    let (mut values, mut written) = (BTreeMap::new(), BTreeMap::new());
+    let mut values = BTreeMap::new();
+    let mut written = BTreeMap::new();
     for operation in &history {
         let value = *values.entry(operation.revision).or_insert(operation.value);
         assert_eq!(
@@ -109,7 +108,8 @@ fn check(mut history: Vec<Operation>) {
         .collect();
     ended.sort_unstable();
     history.sort_by_key(|operation| operation.begun);
-    let (mut ended, mut newest) = (ended.into_iter().peekable(), None);
+    let mut ended = ended.into_iter().peekable();
+    let mut newest = None;
     for operation in &history {
         while let Some((_, revision)) = ended.next_if(|(at, _)| *at < operation.begun) {
             newest = newest.max(Some(revision));
@@ -141,10 +141,8 @@ fn killed_and_paused_masters_keep_one_history() {
             .map(|master| master.api.clone())
             .collect::<Vec<_>>(),
     ));
-    let (next, stop) = (
-        Arc::new(AtomicU64::new(1_000)),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let next = Arc::new(AtomicU64::new(1_000));
+    let stop = Arc::new(AtomicBool::new(false));
     let history = Arc::new(Mutex::new(Vec::<Operation>::new()));
     let clients: Vec<_> = (0..CLIENTS)
         .map(|n| {
@@ -177,7 +175,8 @@ fn killed_and_paused_masters_keep_one_history() {
         let at = leader(&cluster.masters);
         let other = &cluster.masters[(at + 1) % 3];
         let changed = || {
-            let (writes, reads) = (acknowledged(true), acknowledged(false));
+            let writes = acknowledged(true);
+            let reads = acknowledged(false);
             other.status_when("another leader", |status| {
                 status["leader"].is_string()
                     && status["leader"] != cluster.masters[at].peer.as_str()

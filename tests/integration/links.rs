@@ -35,7 +35,8 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 fn every_link_has_a_target() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let link = Regex::new(r"\]\(([^):#]*)#?([^):]*)\)").unwrap();
-    let (mut seen, mut broken) = (0, Vec::new());
+    let mut seen = 0;
+    let mut broken = Vec::new();
     for folder in [
         "",
         "docs",

@@ -24,7 +24,8 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
             serde_json::from_slice(&run(&["id", "--format", "json"]).stdout).unwrap();
         id["id"].as_str().unwrap().to_owned()
     };
-    let (author, _) = (id("author"), id("reader"));
+    let author = id("author");
+    let _ = id("reader");
     let settings = folder.path().join("settings.yaml");
     fs::write(
         &settings,
@@ -36,10 +37,8 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         extra: vec!["--config", settings.to_str().unwrap()],
         ..Start::default()
     };
-    let (author, reader) = (
-        Daemon::start(&repo("author"), &start),
-        Daemon::start(&repo("reader"), &start),
-    );
+    let author = Daemon::start(&repo("author"), &start);
+    let reader = Daemon::start(&repo("reader"), &start);
     reader.json(&["connect", &author.address()]);
     let file = folder.path().join("report.txt");
     fs::write(&file, "a report").unwrap();
@@ -125,20 +124,17 @@ fn cid(text: &str) -> String {
 
 #[test]
 fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
-    let (folder, start) = (
-        tempfile::tempdir().unwrap(),
-        Start {
-            namespace: "import",
-            ..Start::default()
-        },
-    );
-    let (node, file) = (
-        Daemon::start(&folder.path().join("repo"), &start),
-        folder.path().join("records.jsonl"),
-    );
+    let folder = tempfile::tempdir().unwrap();
+    let start = Start {
+        namespace: "import",
+        ..Start::default()
+    };
+    let node = Daemon::start(&folder.path().join("repo"), &start);
+    let file = folder.path().join("records.jsonl");
     let path = file.to_str().unwrap();
     let line = |n: usize| {
-        let (cid, description) = (cid(&(n % 20).to_string()), "x".repeat(10_000));
+        let cid = cid(&(n % 20).to_string());
+        let description = "x".repeat(10_000);
         format!(
             "{}\n",
             serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]})
@@ -173,16 +169,13 @@ fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn five_members_agree_after_three_were_killed_while_they_wrote() {
-    let (mut cluster, folder) = (
-        crate::common::Cluster::start(1, 3),
-        tempfile::tempdir().unwrap(),
-    );
-    let (file, mut acknowledged) = (folder.path().join("records.jsonl"), Vec::new());
+    let mut cluster = crate::common::Cluster::start(1, 3);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("records.jsonl");
+    let mut acknowledged = Vec::new();
     for round in 0..3 {
-        let (writer, mut names) = (
-            cluster.workers.remove(0),
-            (0..).map(|n| cid(&format!("{round} {n}"))),
-        );
+        let writer = cluster.workers.remove(0);
+        let mut names = (0..).map(|n| cid(&format!("{round} {n}")));
         let records = || {
             writer.json(&["meta", "query", &format!("author={}", writer.peer)])["records"].clone()
         };
@@ -258,12 +251,10 @@ fn names(node: &Daemon, query: &str) -> String {
 fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
     let (_folder, node) = alone("decimals");
     let put = |name: &str, properties: &[&str]| {
-        let (cid, flags) = (
-            cid(name),
-            properties
-                .iter()
-                .flat_map(|property| ["--property", property]),
-        );
+        let cid = cid(name);
+        let flags = properties
+            .iter()
+            .flat_map(|property| ["--property", property]);
         node.json(&[vec!["meta", "put", &cid, "--name", name], flags.collect()].concat())["properties"].clone()
     };
     let stored = put(
@@ -397,10 +388,8 @@ fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_ce
     let (folder, node) = alone("bad-imports");
     let lines = folder.path().join("records.jsonl");
     let line = |n: usize| {
-        let (description, tag) = (
-            "x".repeat(10_000),
-            "t".repeat(if n == 30 { 200 } else { 1 }),
-        );
+        let description = "x".repeat(10_000);
+        let tag = "t".repeat(if n == 30 { 200 } else { 1 });
         format!(
             "{}\n",
             serde_json::json!({"cid": cid(&n.to_string()), "description": description, "tags": [tag]})
@@ -413,7 +402,9 @@ fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_ce
         "{error}"
     );
 
-    let (table, a, b) = (folder.path().join("records.csv"), cid("a"), cid("b"));
+    let table = folder.path().join("records.csv");
+    let a = cid("a");
+    let b = cid("b");
     for (text, why) in [
         (
             format!("cid,title,tags\n{a},Report, annual,finance\n"),
@@ -437,10 +428,8 @@ fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_ce
 #[ignore = "slow; .ci/run daemons runs it"]
 fn more_records_are_removed_than_fit_into_one_request() {
     let (folder, node) = alone("many-removals");
-    let (file, cids) = (
-        folder.path().join("cids.csv"),
-        Vec::from_iter((0..4_500).map(|n| cid(&n.to_string()))),
-    );
+    let file = folder.path().join("cids.csv");
+    let cids = Vec::from_iter((0..4_500).map(|n| cid(&n.to_string())));
     fs::write(&file, format!("cid\n{}", cids.join("\n"))).unwrap();
     node.ok(&["meta", "import", file.to_str().unwrap()]);
     node.ok(&["meta", "rm"]

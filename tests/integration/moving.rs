@@ -65,10 +65,8 @@ fn content(mut ask: impl FnMut(&[&str]) -> String) -> RepoContent {
     };
     let mut pins = lines(&["pin", "ls", "--names", "--type", "recursive"]);
     pins.extend(lines(&["pin", "ls", "--names", "--type", "direct"]));
-    let (files, blocks) = (
-        lines(&["files", "stat", "--hash", "/"]).remove(0),
-        lines(&["refs", "local"]),
-    );
+    let files = lines(&["files", "stat", "--hash", "/"]).remove(0);
+    let blocks = lines(&["refs", "local"]);
     RepoContent {
         pins,
         files,
@@ -101,7 +99,8 @@ fn write_all(path: &Path, bytes: &[u8]) {
 
 /// A repo with directories, named and direct pins, unpinned blocks, and a files tree.
 fn filled(dir: &Path, megabytes: usize) -> PathBuf {
-    let (repo, tree) = (dir.join("from"), dir.join("tree"));
+    let repo = dir.join("from");
+    let tree = dir.join("tree");
     for n in 0..megabytes * 2 {
         write_all(
             &tree.join(format!("{}/{n}", n % 7)),
@@ -147,7 +146,8 @@ fn filled(dir: &Path, megabytes: usize) -> PathBuf {
 fn a_repo_export_round_trips() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path(), 2);
-    let (one, two) = (dir.path().join("one"), dir.path().join("two"));
+    let one = dir.path().join("one");
+    let two = dir.path().join("two");
     let all = content_of(&from);
     let done = json(&from, &["repo", "export", one.to_str().unwrap()]);
     assert_eq!(
@@ -284,7 +284,8 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     let to = dir.path().join("to");
     ok(&to, &["init"]);
     let import = ["repo", "import", out.to_str().unwrap()];
-    let (mut kills, mut had) = (0, 0);
+    let mut kills = 0;
+    let mut had = 0;
     while !killed(&to, &import, Duration::from_millis(60 * (kills + 1))) {
         kills += 1;
         ok(&to, &["pin", "verify"]);
@@ -311,7 +312,8 @@ fn a_running_node_can_be_imported() {
     let to = dir.path().join("to");
     ok(&to, &["init"]);
     let came = json(&to, &["repo", "import", "--from-kubo", &daemon.api]);
-    let (mut all, moved) = (content_of_daemon(&daemon), content_of(&to));
+    let mut all = content_of_daemon(&daemon);
+    let moved = content_of(&to);
     // Unpinned blocks are not imported.
     assert_eq!(
         came["blocks"].as_u64().unwrap() + 1,
@@ -380,8 +382,10 @@ fn sorted_pins(repo: &Path) -> Vec<String> {
 fn a_kubo_repo_is_imported_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     unpack("kubo-repo.tar.gz", dir.path());
-    let (kubo, to) = (dir.path().join("kubo"), dir.path().join("to"));
-    let (from, before) = (kubo.to_str().unwrap(), files(&kubo));
+    let kubo = dir.path().join("kubo");
+    let to = dir.path().join("to");
+    let from = kubo.to_str().unwrap();
+    let before = files(&kubo);
     let args = [
         "repo",
         "import",
@@ -457,7 +461,8 @@ fn a_kubo_repo_is_imported_and_left_unchanged() {
 fn a_locked_or_damaged_kubo_repo_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     unpack("kubo-repo.tar.gz", dir.path());
-    let (kubo, to) = (dir.path().join("kubo"), dir.path().join("to"));
+    let kubo = dir.path().join("kubo");
+    let to = dir.path().join("to");
     let args = ["repo", "import", "--from-kubo", kubo.to_str().unwrap()];
     ok(&to, &["init"]);
     // Kubo removes the file when it stops.
@@ -616,7 +621,8 @@ const FIRST_PINS: [&str; 3] = [
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_migration_loses_nothing() {
-    let (dir, mut random) = (tempfile::tempdir().unwrap(), Random::new());
+    let dir = tempfile::tempdir().unwrap();
+    let mut random = Random::new();
     let unpacked = |name: &str| {
         unpack("first-repo.tar.gz", &dir.path().join(name));
         dir.path().join(name).join("first")
@@ -699,7 +705,8 @@ fn a_layout_2_repo_opens_after_a_crash() {
 fn a_layout_1_repo_opens() {
     let dir = tempfile::tempdir().unwrap();
     unpack("first-repo.tar.gz", dir.path());
-    let (repo, tree) = (dir.path().join("first"), dir.path().join("tree"));
+    let repo = dir.path().join("first");
+    let tree = dir.path().join("tree");
     unpack("first-repo.tar.gz", &dir.path().join("again"));
     let again = json(&dir.path().join("again/first"), &["repo", "migrate"]);
     assert_eq!((&again["from"], &again["to"]), (&1.into(), &2.into()));
@@ -729,7 +736,8 @@ fn a_layout_1_repo_opens() {
     assert!(files(&tree) == made);
     // Adding the same files returns the same CIDs, and new content can be added.
     assert_eq!(json(&repo, &["repo", "version"])["version"], "2");
-    let (before, new) = (content_of(&repo), dir.path().join("new"));
+    let before = content_of(&repo);
+    let new = dir.path().join("new");
     assert_eq!(
         json(&repo, &["add", "-r", "--pin=false", tree.to_str().unwrap()])["cid"],
         FIRST_TREE
@@ -752,7 +760,8 @@ fn a_layout_1_repo_opens() {
     ok(&repo, &["pin", "verify"]);
     assert_eq!(ok(&repo, &["cat", &added]), "added today");
     // The repo can be exported.
-    let (out, to) = (dir.path().join("out"), dir.path().join("to"));
+    let out = dir.path().join("out");
+    let to = dir.path().join("to");
     ok(&repo, &["repo", "export", out.to_str().unwrap()]);
     ok(&to, &["init"]);
     ok(&to, &["repo", "import", out.to_str().unwrap()]);

@@ -45,9 +45,8 @@ fn record(daemon: &Daemon, name: &str, file: &Path) -> Value {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_name_works_wherever_a_path_does() {
     let folder = TempDir::new().unwrap();
-    let (node, at) = (start(&folder, "repo"), |name| {
-        folder.path().join(name).to_str().unwrap().to_owned()
-    });
+    let node = start(&folder, "repo");
+    let at = |name| folder.path().join(name).to_str().unwrap().to_owned();
     fs::create_dir(at("site")).unwrap();
     fs::write(at("site/a.txt"), "hello").unwrap();
     let cid = line(&node, &["add", "-q", "-r", &at("site")]);
@@ -129,7 +128,8 @@ fn a_name_published_alone_survives_a_kill_and_reaches_later_peers() {
     let author = start(&folder, "author");
     let name = line(&author, &["name", "publish", "-Q", ONE]);
     author.kill();
-    let (author, reader) = (start(&folder, "author"), start(&folder, "reader"));
+    let author = start(&folder, "author");
+    let reader = start(&folder, "reader");
     reader.ok(&["connect", &author.address()]);
     eventually("the peer is given the record", || {
         reader
@@ -169,7 +169,8 @@ fn a_restored_repo_never_turns_a_name_back() {
             .success()
     );
 
-    let (author, reader) = (start(&folder, "author"), start(&folder, "reader"));
+    let author = start(&folder, "author");
+    let reader = start(&folder, "reader");
     let forgotten = [TWO, ONE, TWO].map(|path| publish(&author, &[path]))[2];
     let beyond_the_clock = publish(&author, &[TWO, "--sequence", "9000000000000000"]);
     assert!(
@@ -206,7 +207,8 @@ fn a_restored_repo_never_turns_a_name_back() {
 #[test]
 fn a_record_is_renewed_as_long_as_its_key_exists() {
     let folder = TempDir::new().unwrap();
-    let (node, file) = (start(&folder, "repo"), folder.path().join("record"));
+    let node = start(&folder, "repo");
+    let file = folder.path().join("record");
     let name = line(&node, &["key", "gen", "brief"]);
     node.ok(&["name", "publish", "-k", "brief", "--lifetime", "4s", ONE]);
     node.ok(&["key", "rename", "brief", "renamed"]);
@@ -230,10 +232,8 @@ fn a_record_is_renewed_as_long_as_its_key_exists() {
 
 #[test]
 fn members_of_a_cluster_use_the_name_of_a_leecher() {
-    let (cluster, file) = (
-        Cluster::start(1, 1),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let cluster = Cluster::start(1, 1);
+    let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "three short words").unwrap();
     let cid = line(
         &cluster.leecher,

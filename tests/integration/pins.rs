@@ -456,15 +456,11 @@ async fn an_interrupted_pin_resumes() {
     assert_eq!(leaves.len(), 8);
 
     // One peer has the first half of the leaves, another one the rest.
-    let (first, second, reader) = (
-        place.path().join("first"),
-        place.path().join("second"),
-        place.path().join("reader"),
-    );
-    let (first, second) = (
-        Daemon::start(&first, &start),
-        Daemon::start(&second, &start),
-    );
+    let first = place.path().join("first");
+    let second = place.path().join("second");
+    let reader = place.path().join("reader");
+    let first = Daemon::start(&first, &start);
+    let second = Daemon::start(&second, &start);
     let reader = Daemon::start(&reader, &start);
     let [into_first, into_second] =
         [&first, &second].map(|daemon| Client::connect(&daemon.api).unwrap());

@@ -8,10 +8,8 @@ use crate::common::{Daemon, Start, binary, eventually, http};
 
 /// A daemon in `folder` with the plugin `Greeter`, whose entry has `more` keys.
 pub fn start(folder: &Path, more: &str) -> Daemon {
-    let (script, file) = (
-        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/plugin.sh"),
-        folder.join("plugins.yaml"),
-    );
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/plugin.sh");
+    let file = folder.join("plugins.yaml");
     fs::write(
         &file,
         format!("plugins:\n  - {{name: Greeter, command: [sh, '{script}'], {more}}}\n"),

@@ -639,7 +639,8 @@ fn a_job_whose_stages_end_is_not_stalled_and_names_their_results() {
         folder.path().join("program.sh").to_str().unwrap(),
     ])["cid"]
         .clone();
-    let (over, stages) = (over.as_str().unwrap(), ["--then", "slow"].repeat(5));
+    let over = over.as_str().unwrap();
+    let stages = ["--then", "slow"].repeat(5);
     let run = [
         "--timeout",
         "10s",
@@ -698,7 +699,8 @@ fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
 
 /// A worker of `leader` that runs the program.
 fn worker_of(leader: &Daemon, folder: &Path) -> Daemon {
-    let (address, token) = (leader.address(), token(leader, "worker"));
+    let address = leader.address();
+    let token = token(leader, "worker");
     with_program(
         folder,
         Start {
@@ -723,7 +725,8 @@ fn a_long_attempt_outlives_a_vanished_leader() {
     let leader = Daemon::start(folders[0].path(), &Start::default());
     leader.json(&["cluster", "init", "--timing", "wan"]);
     let followers = [1, 2].map(|n| {
-        let (address, token) = (leader.address(), token(&leader, "master"));
+        let address = leader.address();
+        let token = token(&leader, "master");
         Daemon::start(
             folders[n].path(),
             &Start {
@@ -797,7 +800,8 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
             .spawn()
             .unwrap()
     };
-    let (mut watch, mut logs) = (follow(&["watch"]), follow(&["logs", "--follow"]));
+    let mut watch = follow(&["watch"]);
+    let mut logs = follow(&["logs", "--follow"]);
     let mut changes = BufReader::new(watch.stdout.take().unwrap())
         .lines()
         .map_while(Result::ok);

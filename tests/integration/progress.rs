@@ -81,7 +81,9 @@ impl Sandbox {
         )
         .unwrap();
         let reader = std::thread::spawn(move || {
-            let (mut master, mut seen, mut piece) = (fs::File::from(master), Vec::new(), [0; 4096]);
+            let mut master = fs::File::from(master);
+            let mut seen = Vec::new();
+            let mut piece = [0; 4096];
             // Reading a pseudo-terminal ends with EIO once no process has it open.
             while let Ok(count @ 1..) = master.read(&mut piece) {
                 seen.extend_from_slice(&piece[..count]);
@@ -269,7 +271,8 @@ fn left(seen: &str) -> &str {
 fn waiting_commands_report_missing_peers_at_once() {
     let sandbox = Sandbox::new();
     let daemon = daemon(&sandbox, "repo");
-    let (below, ipfs) = (format!("{ABSENT}/x"), format!("/ipfs/{ABSENT}"));
+    let below = format!("{ABSENT}/x");
+    let ipfs = format!("/ipfs/{ABSENT}");
     let commands: [&[&str]; 13] = [
         &["cat", ABSENT],
         &["get", ABSENT, "-o", "got"],
@@ -373,10 +376,8 @@ fn waiting_commands_report_the_queried_peers() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn dag_stat_outlasts_its_timeout_while_blocks_arrive() {
     let folder = tempfile::tempdir().unwrap();
-    let (settings, file) = (
-        folder.path().join("settings.yaml"),
-        folder.path().join("file"),
-    );
+    let settings = folder.path().join("settings.yaml");
+    let file = folder.path().join("file");
     // The file takes eight seconds.
     fs::write(&settings, "network: {upload: 2MiB}").unwrap();
     fs::write(

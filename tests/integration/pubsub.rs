@@ -17,7 +17,8 @@ fn file(daemon: &Daemon, bytes: &[u8]) -> String {
 fn a_message_reaches_all_subscribers_and_a_topic_ends_with_the_last() {
     const TOPIC: &str = "news/\"Zürich\" & more";
     let cluster = Cluster::start(1, 0);
-    let (here, there) = (&cluster.masters[0], &cluster.leecher);
+    let here = &cluster.masters[0];
+    let there = &cluster.leecher;
     let peers_are = |peers| {
         eventually("the topic's peers", || {
             (here.json(&["pubsub", "peers", TOPIC])["peers"] == peers).then_some(())

@@ -86,7 +86,8 @@ fn open_peer(release: &str) {
     let Some((dir, expected)) = unpacked(release, &["peer"]) else {
         return;
     };
-    let (repo, expected) = (dir.path().join("peer"), &expected["peer"]);
+    let repo = dir.path().join("peer");
+    let expected = &expected["peer"];
     let json = |args: &[&str]| -> Value {
         serde_json::from_slice(&run(&repo, &[args, &["--format", "json"]].concat())).unwrap()
     };
@@ -226,10 +227,8 @@ fn clock_of(repo: &Path) -> (&'static str, String) {
         .unwrap()
         .elapsed()
         .unwrap_or_default();
-    let (library, back) = (
-        repo.with_extension("so"),
-        format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60)),
-    );
+    let library = repo.with_extension("so");
+    let back = format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60));
     let built = Command::new("cc")
         .args(["-shared", "-fPIC", &back, "-o"])
         .arg(&library)
@@ -478,7 +477,8 @@ fn lead_by(mixed: &Mixed, masters: &mut [(&str, bool, Daemon)], wanted: bool) {
             .iter()
             .position(|(.., daemon)| status["leader"] == daemon.peer.as_str())
             .unwrap();
-        let (name, old) = (masters[at].0, masters[at].1);
+        let name = masters[at].0;
+        let old = masters[at].1;
         if old == wanted {
             return;
         }

@@ -28,7 +28,8 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
                 .unwrap()
                 .to_owned()
         };
-        let (first, second) = (add("first", &["--only-hash"]), add("second", &[]));
+        let first = add("first", &["--only-hash"]);
+        let second = add("second", &[]);
         let paths = [&first, &second].map(|cid| {
             if command == ["cat"] {
                 format!("{cid}/file")
@@ -37,12 +38,13 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
             }
         });
         let arguments = [command, &[&paths[0], &paths[1]]].concat();
-        let (api, is_fetched) = (&reader.api, || {
+        let api = &reader.api;
+        let is_fetched = || {
             reader
                 .run(&["block", "stat", "--offline", &second])
                 .status
                 .success()
-        });
+        };
         let read = std::thread::scope(|threads| {
             let reading = threads.spawn(|| {
                 crate::common::binary()

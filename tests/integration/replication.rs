@@ -75,13 +75,12 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
 
 #[test]
 fn a_copy_that_loses_blocks_is_made_complete_again() {
-    let (mut cluster, folder) = (Cluster::start(1, 2), tempfile::tempdir().unwrap());
-    let (file, bytes) = (
-        folder.path().join("file"),
-        (0..150_000u32)
-            .flat_map(u32::to_be_bytes)
-            .collect::<Vec<_>>(),
-    );
+    let mut cluster = Cluster::start(1, 2);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("file");
+    let bytes = (0..150_000u32)
+        .flat_map(u32::to_be_bytes)
+        .collect::<Vec<_>>();
     std::fs::write(&file, &bytes).unwrap();
     let added = cluster.workers[0].json(&["add", "--cluster", file.to_str().unwrap()]);
     let cid = added["cid"].as_str().unwrap();
@@ -128,7 +127,8 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
             .unwrap()
             .success()
     );
-    let (_worker, clone) = (cluster.restart(&repo), cluster.restart(&copy));
+    let _worker = cluster.restart(&repo);
+    let clone = cluster.restart(&copy);
     let open = || {
         cluster.masters[0]
             .json(&["cluster", "alerts"])
@@ -143,7 +143,8 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
 #[test]
 fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
     let cluster = Cluster::start(1, 0);
-    let (master, folder) = (&cluster.masters[0], tempfile::tempdir().unwrap());
+    let master = &cluster.masters[0];
+    let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("file"), "pinned by its path").unwrap();
     let root = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
         .as_str()
@@ -247,10 +248,8 @@ fn the_status_of_several_pins_is_asked_at_once() {
 #[test]
 fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
     let cluster = Cluster::start(1, 0);
-    let (master, missing) = (
-        &cluster.masters[0],
-        "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm",
-    );
+    let master = &cluster.masters[0];
+    let missing = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm";
     let error = master.fails(&[
         "cluster",
         "pin",
@@ -273,7 +272,8 @@ fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
 #[test]
 fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     let cluster = Cluster::start(1, 1);
-    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "one copy").unwrap();
     let cid = master.json(&["add", file.path().to_str().unwrap()])["cid"]
@@ -418,7 +418,8 @@ fn a_pin_has_the_copies_that_its_flags_ask_for() {
 
 #[test]
 fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
-    let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(1, 0);
+    let folder = tempfile::tempdir().unwrap();
     let master = &cluster.masters[0];
     std::fs::write(folder.path().join("file"), "content").unwrap();
     let path = folder.path().to_str().unwrap();
@@ -475,7 +476,8 @@ fn roots(at: &Daemon, options: &[&str]) -> Vec<Value> {
 #[test]
 fn masters_hold_the_copies_for_which_workers_are_too_few() {
     let mut cluster = Cluster::start(3, 0);
-    let (master, joiner) = (&cluster.masters[0], &mut cluster.leecher);
+    let master = &cluster.masters[0];
+    let joiner = &mut cluster.leecher;
     let cid = stored(master, "two copies");
     master.json(&["cluster", "pin", "add", &cid]);
     two_copies(master, &cid, None);
@@ -513,20 +515,16 @@ fn masters_hold_the_copies_for_which_workers_are_too_few() {
 fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];
-    let (cid, missing) = (
-        stored(master, "content"),
-        "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm",
-    );
+    let cid = stored(master, "content");
+    let missing = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm";
     master.json(&["cluster", "pin", "add", &cid, missing]);
     two_copies(master, &cid, None);
     assert_eq!(pins_in(&cluster.leecher, "pinned"), [json!({"cid": cid})]);
     let said = master
         .run(&["cluster", "remove", "--force", &cluster.workers[0].peer])
         .stderr;
-    let (said, counts) = (
-        String::from_utf8(said).unwrap(),
-        "2 pins are below the target of copies (1 without any)",
-    );
+    let said = String::from_utf8(said).unwrap();
+    let counts = "2 pins are below the target of copies (1 without any)";
     assert!(said.contains(counts), "{said}");
     master.status_when("an alert", |status| {
         status["healthy"] == false && status.to_string().contains(counts)
@@ -553,7 +551,8 @@ fn a_master_fills_in_for_a_full_worker_and_the_cluster_is_healthy() {
         env: vec![("IPFS_KIT_STORAGE_MAX", "2MiB")],
         ..Start::default()
     };
-    let (full, master) = (Daemon::start(&repo, &start), &cluster.masters[0]);
+    let full = Daemon::start(&repo, &start);
+    let master = &cluster.masters[0];
     let cid = stored(
         master,
         (0..1_000_000u32)
@@ -625,7 +624,8 @@ fn settings_of_pins_take_durations_and_sizes() {
 #[test]
 fn unpinning_a_copy_names_the_command_for_cluster_pins() {
     let cluster = Cluster::start(1, 0);
-    let (master, cid) = (&cluster.masters[0], stored(&cluster.masters[0], "a copy"));
+    let master = &cluster.masters[0];
+    let cid = stored(&cluster.masters[0], "a copy");
     master.json(&["cluster", "pin", "add", &cid, "--wait"]);
     assert!(master.fails(&["unpin", &cid]).contains("cluster pin rm"));
 }
@@ -634,7 +634,8 @@ fn unpinning_a_copy_names_the_command_for_cluster_pins() {
 fn no_request_waits_for_copies_beyond_the_timeout() {
     let api = TcpListener::bind("127.0.0.1:0").unwrap();
     api.set_nonblocking(true).unwrap();
-    let (address, mut command) = (api.local_addr().unwrap().to_string(), binary());
+    let address = api.local_addr().unwrap().to_string();
+    let mut command = binary();
     command.args([
         "--api-url",
         &address,

@@ -31,7 +31,8 @@ fn json(repo: &Path, args: &[&str]) -> Value {
 #[test]
 fn repo_stat_works_with_and_without_a_daemon() {
     let place = tempfile::tempdir().unwrap();
-    let (repo, file) = (place.path().join("repo"), place.path().join("file"));
+    let repo = place.path().join("repo");
+    let file = place.path().join("file");
     text(&repo, &["init"]);
     let empty = json(&repo, &["repo", "stat"]);
     assert_eq!(
@@ -261,7 +262,8 @@ fn the_storage_limit_holds_and_gc_frees_space() {
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
-        let (entry, at) = (entry.unwrap(), from.to_owned());
+        let entry = entry.unwrap();
+        let at = from.to_owned();
         let to = to.join(entry.path().strip_prefix(at).unwrap());
         match entry.path().is_dir() {
             true => copy(&entry.path(), &to),
@@ -288,7 +290,8 @@ fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
     let place = tempfile::tempdir().unwrap();
-    let (repo, file) = (place.path().join("repo"), place.path().join("file"));
+    let repo = place.path().join("repo");
+    let file = place.path().join("file");
     let daemon = Daemon::start(
         &repo,
         &Start {
@@ -398,12 +401,14 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
 #[test]
 fn repo_verify_fetches_damaged_blocks_from_peers() {
     let place = tempfile::tempdir().unwrap();
-    let (one, two) = (place.path().join("one"), place.path().join("two"));
+    let one = place.path().join("one");
+    let two = place.path().join("two");
     let start = Start {
         namespace: "heal",
         ..Start::default()
     };
-    let (one, two) = (Daemon::start(&one, &start), Daemon::start(&two, &start));
+    let one = Daemon::start(&one, &start);
+    let two = Daemon::start(&two, &start);
     one.ok(&["connect", &two.address()]);
     let file = place.path().join("file");
     std::fs::write(&file, "a".repeat(200_000)).unwrap();
@@ -438,7 +443,8 @@ fn repo_verify_fetches_damaged_blocks_from_peers() {
 #[test]
 fn a_journal_modified_under_a_daemon_is_reported() {
     let place = tempfile::tempdir().unwrap();
-    let (repo, file) = (place.path().join("repo"), place.path().join("file"));
+    let repo = place.path().join("repo");
+    let file = place.path().join("file");
     let daemon = Daemon::start(
         &repo,
         &Start {

@@ -25,7 +25,8 @@ fn start(folder: &Path, name: &str, env: &[(&str, &str)]) -> Daemon {
 
 /// A daemon with one file: also its gateway's URL and the file's CID.
 fn server(folder: &Path) -> (Daemon, String, String) {
-    let (daemon, file) = (start(folder, "server", &[]), folder.join("file"));
+    let daemon = start(folder, "server", &[]);
+    let file = folder.join("file");
     fs::write(&file, content()).unwrap();
     let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"]
         .as_str()
@@ -42,11 +43,13 @@ fn http(
     (name, value): (&str, &str),
     body: &[u8],
 ) -> (u16, String, Vec<u8>) {
-    let (host, length) = (url.trim_start_matches("http://"), body.len());
+    let host = url.trim_start_matches("http://");
+    let length = body.len();
     let head = format!(
         "{request} HTTP/1.0\r\nHost: {host}\r\n{name}: {value}\r\nContent-Length: {length}\r\n\r\n"
     );
-    let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), Vec::new());
+    let mut stream = TcpStream::connect(host).unwrap();
+    let mut answer = Vec::new();
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     stream.read_to_end(&mut answer).unwrap();
     let body = answer.split_off(

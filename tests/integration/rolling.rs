@@ -18,10 +18,8 @@ const TASKS_BETWEEN: usize = 20;
 
 /// Runs one task after another; returns the longest time that one took.
 async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> Duration {
-    let (client, order) = (
-        Client::connect(&api).unwrap(),
-        json!({"kind": "noop", "direct": true, "wait_ms": 20_000}),
-    );
+    let client = Client::connect(&api).unwrap();
+    let order = json!({"kind": "noop", "direct": true, "wait_ms": 20_000});
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let begun = time::now();
@@ -38,10 +36,8 @@ async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> D
 fn a_rolling_restart_fails_no_request() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 2);
-    let (done, stop) = (
-        Arc::new(AtomicUsize::new(0)),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let done = Arc::new(AtomicUsize::new(0));
+    let stop = Arc::new(AtomicBool::new(false));
     let clients = [(); 4].map(|()| {
         runtime.spawn(client(
             cluster.leecher.api.clone(),

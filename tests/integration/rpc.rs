@@ -38,7 +38,8 @@ fn escape(text: &str) -> String {
 
 /// A file of 12 bytes and a folder with the file `inner/below`.
 fn fill(daemon: &Daemon, folder: &Path) -> (String, String) {
-    let (file, dir) = (folder.join("hello.txt"), folder.join("dir"));
+    let file = folder.join("hello.txt");
+    let dir = folder.join("dir");
     std::fs::write(&file, "hello world\n").unwrap();
     std::fs::create_dir_all(dir.join("inner")).unwrap();
     std::fs::write(dir.join("inner/below"), "below\n").unwrap();
@@ -63,7 +64,9 @@ fn error_responses_match_kubo() {
     {
         let mut words = line.splitn(3, ' ');
         let mut next = || words.next().unwrap();
-        let (status, code, request) = (next(), next(), next());
+        let status = next();
+        let code = next();
+        let request = next();
         let request = request
             .replace("{file}", &file)
             .replace("{dir}", &dir)
@@ -318,10 +321,8 @@ fn a_request_is_read_to_its_end_after_its_form() {
         ("block/put", "Key"),
         ("refs/local", "Ref"),
     ] {
-        let (mut stream, body) = (
-            TcpStream::connect(&host).unwrap(),
-            form("stdin", file.as_bytes()),
-        );
+        let mut stream = TcpStream::connect(&host).unwrap();
+        let body = form("stdin", file.as_bytes());
         let headers = format!(
             "Host: {host}\r\n{}: {}\r\nTransfer-Encoding: chunked",
             FORM.0, FORM.1

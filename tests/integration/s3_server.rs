@@ -28,7 +28,8 @@ pub struct Server {
 
 impl Server {
     pub fn start() -> Server {
-        let (runtime, objects) = (tokio::runtime::Runtime::new().unwrap(), Objects::default());
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let objects = Objects::default();
         let listener = runtime
             .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
             .unwrap();
@@ -105,10 +106,8 @@ async fn object(
     else {
         return data.into_response();
     };
-    let (first, last) = (
-        first.parse::<usize>().unwrap(),
-        last.parse::<usize>().unwrap().min(data.len() - 1),
-    );
+    let first = first.parse::<usize>().unwrap();
+    let last = last.parse::<usize>().unwrap().min(data.len() - 1);
     let range = [(
         "content-range",
         format!("bytes {first}-{last}/{}", data.len()),

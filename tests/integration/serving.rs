@@ -174,10 +174,8 @@ fn requests_in_flight_outlive_a_restart_of_the_workers_and_a_stop() {
             .all(|worker| worker["restarts"] == 1)
     };
     eventually("new workers answer", || restarted().then_some(()));
-    let (new, endless) = (
-        begin(&daemon, "POST /api/v0/add", body.len(), 1),
-        begin(&daemon, "POST /api/v0/log/tail", 0, 2),
-    );
+    let new = begin(&daemon, "POST /api/v0/add", body.len(), 1);
+    let endless = begin(&daemon, "POST /api/v0/log/tail", 0, 2);
     daemon.signal(Signal::TERM);
     eventually("the port is closed", || connect(&daemon).err());
     assert!(finish(endless, b"").ends_with("0\r\n\r\n"));
@@ -312,7 +310,9 @@ fn backends_are_checked_and_restarted() {
             .join(" ")
     };
     assert_eq!(states(), "ok idle idle idle ok");
-    let (address, swarm, repo) = (other.address(), other.swarm[0].clone(), other.stop());
+    let address = other.address();
+    let swarm = other.swarm[0].clone();
+    let repo = other.stop();
     daemon.ok(&["swarm", "peering", "add", &address]);
     daemon.ok(&["cluster", "init"]);
     assert_eq!(states(), "ok failed idle ok ok");

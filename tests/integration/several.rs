@@ -151,8 +151,10 @@ fn several_arguments_are_processed_concurrently() {
             .contains(&cid)
     };
     let got = sandbox.path("all").join(&cid);
-    let (file, out) = (sandbox.path("a"), sandbox.path("all"));
-    let (file, out) = (file.to_str().unwrap(), out.to_str().unwrap());
+    let file = sandbox.path("a");
+    let out = sandbox.path("all");
+    let file = file.to_str().unwrap();
+    let out = out.to_str().unwrap();
     let commands: [(&[&str], &dyn Fn() -> bool); 3] = [
         (&["add", "-", file], &pinned),
         (&["get", ABSENT, &cid, "--output-dir", out], &|| {
@@ -188,11 +190,9 @@ fn several_arguments_are_processed_concurrently() {
 #[test]
 fn cat_concatenates_files() {
     let sandbox = Sandbox::new();
-    let (a, b, c) = (
-        sandbox.added("a", "abcde"),
-        sandbox.added("b", ""),
-        sandbox.added("c", "0123456789".repeat(100_000)),
-    );
+    let a = sandbox.added("a", "abcde");
+    let b = sandbox.added("b", "");
+    let c = sandbox.added("c", "0123456789".repeat(100_000));
     assert_eq!(sandbox.ok(&["cat", &a, &b, &a]), "abcdeabcde");
     let whole = format!("abcde{}abcde", "0123456789".repeat(100_000));
     assert_eq!(sandbox.ok(&["cat", &a, &c, &a]), whole);
@@ -205,7 +205,8 @@ fn cat_concatenates_files() {
         (1_000_004, 9),
         (1_000_010, 1),
     ] {
-        let (o, l) = (offset.to_string(), length.to_string());
+        let o = offset.to_string();
+        let l = length.to_string();
         let end = whole.len().min(offset + length);
         let part = sandbox.ok(&["cat", &a, &b, &c, &a, "--offset", &o, "--length", &l]);
         assert!(part == whole[offset.min(end)..end], "{offset} {length}");
@@ -234,7 +235,8 @@ fn get_writes_several_paths_under_their_names() {
     let sandbox = Sandbox::new();
     fs::create_dir(sandbox.path("photos")).unwrap();
     fs::write(sandbox.path("photos/one.jpg"), "one").unwrap();
-    let (a, b) = (sandbox.added("a", "first"), sandbox.added("b", "second"));
+    let a = sandbox.added("a", "first");
+    let b = sandbox.added("b", "second");
     let photos = sandbox.json(&["add", "-r", "photos"])["cid"]
         .as_str()
         .unwrap()
@@ -290,10 +292,8 @@ fn get_restores_stored_modes_and_times() {
     let sandbox = Sandbox::new();
     fs::create_dir(sandbox.path("tools")).unwrap();
     fs::write(sandbox.path("tools/run"), "#!/bin/sh").unwrap();
-    let (then, mode) = (
-        SystemTime::UNIX_EPOCH + Duration::new(1_000_000_000, 500_000_001),
-        0o751,
-    );
+    let then = SystemTime::UNIX_EPOCH + Duration::new(1_000_000_000, 500_000_001);
+    let mode = 0o751;
     fs::set_permissions(sandbox.path("tools/run"), fs::Permissions::from_mode(mode)).unwrap();
     fs::File::open(sandbox.path("tools/run"))
         .unwrap()
@@ -487,7 +487,8 @@ fn ls_streams_entries() {
         .iter()
         .map(|e| (&e["name"], &e["type"], &e["size"], &e["target"]))
         .collect();
-    let (none, file) = (Value::Null, json!("file"));
+    let none = Value::Null;
+    let file = json!("file");
     let expected = [
         (&json!("2026"), &json!("directory"), &none, &none),
         (&json!("a\tb"), &file, &json!(5), &none),
@@ -581,7 +582,8 @@ fn ls_streams_entries() {
 #[test]
 fn all_output_formats_agree() {
     let sandbox = Sandbox::new();
-    let (a, b) = (sandbox.added("a", "first"), sandbox.added("b", "second"));
+    let a = sandbox.added("a", "first");
+    let b = sandbox.added("b", "second");
     let folder = sandbox
         .ok(&["add", "-Q", "-w", "a", "b"])
         .trim_end()
@@ -795,7 +797,8 @@ fn verbose_output_names_results() {
 #[test]
 fn comma_separated_options_work() {
     let sandbox = Sandbox::new();
-    let (a, b) = (sandbox.added("a", "first"), sandbox.added("b", "second"));
+    let a = sandbox.added("a", "first");
+    let b = sandbox.added("b", "second");
     assert_eq!(
         sandbox.ok(&["ipfs", "add", "-q", "a,b", "--parallel"]),
         format!("{a}\n{b}\n")
@@ -850,7 +853,8 @@ fn big_blocks_are_stored_and_exchanged_on_request() {
             },
         )
     };
-    let (here, there) = (start("repo"), start("other"));
+    let here = start("repo");
+    let there = start("other");
     fs::write(sandbox.path("large"), vec![3; 3 << 20]).unwrap();
     fs::write(sandbox.path("too-large"), vec![3; (4 << 20) + 1]).unwrap();
     let (_, text) = sandbox.fails(&["block", "put", "large"]);

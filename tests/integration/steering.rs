@@ -34,10 +34,8 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     );
     master.json(&["cluster", "init"]);
     let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
-    let (address, token) = (
-        master.address(),
-        token["token"].as_str().unwrap().to_owned(),
-    );
+    let address = master.address();
+    let token = token["token"].as_str().unwrap().to_owned();
     let worker = |name: &str, settings: &str| {
         let file = folder.path().join(format!("{name}.yaml"));
         std::fs::write(&file, settings).unwrap();
@@ -50,10 +48,8 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
         };
         Daemon::start(&folder.path().join(name), &start)
     };
-    let (plain, own) = (
-        worker("plain", ""),
-        worker("own", "storage: {max: 70MiB}\ntasks: {labels: [gpu]}\n"),
-    );
+    let plain = worker("plain", "");
+    let own = worker("own", "storage: {max: 70MiB}\ntasks: {labels: [gpu]}\n");
     let most = |member: &Daemon| {
         member.json(&["repo", "stat"])["storage_max"]
             .as_u64()
@@ -192,7 +188,8 @@ fn a_guarded_setting_is_proposed_as_its_error_says_and_an_impossible_value_is_re
 
 #[test]
 fn a_new_member_warns_of_the_settings_that_need_its_restart() {
-    let (folder, namespace) = (tempfile::tempdir().unwrap(), "restart-only");
+    let folder = tempfile::tempdir().unwrap();
+    let namespace = "restart-only";
     let master = Daemon::start(
         &folder.path().join("master"),
         &Start {

@@ -53,12 +53,10 @@ fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
 fn a_ban_survives_a_crash_and_still_ends_in_time() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str| Daemon::start(&folder.path().join(name), &Start::default());
-    let (daemon, long, short, pardoned) = (
-        start("own"),
-        start("long"),
-        start("short"),
-        start("pardoned"),
-    );
+    let daemon = start("own");
+    let long = start("long");
+    let short = start("short");
+    let pardoned = start("pardoned");
     for (peer, time) in [(&long, "1h"), (&pardoned, "1h"), (&short, "4s")] {
         daemon.json(&["swarm", "ban", &peer.peer, "--for", time]);
     }
@@ -106,10 +104,8 @@ fn an_idle_connection_to_a_frozen_peer_is_closed() {
 #[test]
 fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
     let folder = tempfile::tempdir().unwrap();
-    let (log, settings) = (
-        folder.path().join("log"),
-        folder.path().join("settings.yaml"),
-    );
+    let log = folder.path().join("log");
+    let settings = folder.path().join("settings.yaml");
     std::fs::write(
         &settings,
         format!(
@@ -174,10 +170,8 @@ fn a_daemon_has_more_connections_than_its_soft_limit_of_open_files() {
 #[ignore = "waits for the time limit of a handshake"]
 fn a_daemon_without_enough_open_files_names_the_remedy_once() {
     let folder = tempfile::tempdir().unwrap();
-    let (log, settings) = (
-        folder.path().join("log"),
-        folder.path().join("settings.yaml"),
-    );
+    let log = folder.path().join("log");
+    let settings = folder.path().join("settings.yaml");
     std::fs::write(&settings, format!("logging:\n  file: {}\n", log.display())).unwrap();
     let start = Start {
         extra: vec!["--config", settings.to_str().unwrap()],
@@ -209,8 +203,10 @@ fn a_daemon_without_enough_open_files_names_the_remedy_once() {
 fn peers_are_named_in_any_spelling() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str| Daemon::start(&folder.path().join(name), &Start::default());
-    let (daemon, other) = (start("own"), start("other"));
-    let (address, id) = (other.address(), &other.peer);
+    let daemon = start("own");
+    let other = start("other");
+    let address = other.address();
+    let id = &other.peer;
     let old = address.replace("/p2p/", "/ipfs/");
     for spelling in [&old, &format!("/ipfs/{id}"), &format!("/p2p/{id}"), id] {
         daemon.json(&["bootstrap", "add", &old]);
@@ -246,16 +242,13 @@ fn peers_are_named_in_any_spelling() {
 #[test]
 fn a_peering_list_may_name_the_node_itself_and_doctor_names_the_peers_that_are_away() {
     let folder = tempfile::tempdir().unwrap();
-    let (repo, settings) = (
-        folder.path().join("repo"),
-        folder.path().join("settings.yaml"),
-    );
+    let repo = folder.path().join("repo");
+    let settings = folder.path().join("settings.yaml");
     let daemon = Daemon::start(&repo, &Start::default());
-    let (own, away) = (daemon.address(), PeerId::random().to_string());
-    let (bare, other) = (
-        own.split_once("/p2p/").unwrap().0,
-        own.replace(&daemon.peer, &away),
-    );
+    let own = daemon.address();
+    let away = PeerId::random().to_string();
+    let bare = own.split_once("/p2p/").unwrap().0;
+    let other = own.replace(&daemon.peer, &away);
     daemon.fails(&["swarm", "peering", "add", &other, bare]);
     assert!(
         !daemon

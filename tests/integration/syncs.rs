@@ -221,7 +221,8 @@ fn results_of_tasks_are_durable_and_share_syncs() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn dropped_copies_of_pins_share_syncs() {
     let cluster = Cluster::start(1, 1);
-    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
     let (_, cids) = add_items(master);
     let cids: Vec<&str> = cids.iter().map(String::as_str).collect();
     master.ok(&[

@@ -94,7 +94,8 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
         "cache: {{disk_size: 2MiB, disk_path: {}}}",
         at("cache").display()
     );
-    let (source, reader) = (start(&at("source"), ""), start(&at("reader"), &settings));
+    let source = start(&at("source"), "");
+    let reader = start(&at("reader"), &settings);
     let data = [content(1, 512), content(2, 4096)];
     let [hot, scan] = data
         .each_ref()
@@ -122,7 +123,8 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
 
     drop(source);
     reader.ok(&["repo", "gc"]);
-    let (reader, peer) = (start(&reader.kill(), &settings), start(&at("peer"), ""));
+    let reader = start(&reader.kill(), &settings);
+    let peer = start(&at("peer"), "");
     assert!(reader.ok(&["--offline", "cat", &hot]) == data[0]);
     peer.ok(&["connect", &reader.address()]);
     assert!(
@@ -139,10 +141,8 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
 #[test]
 fn nothing_that_is_kept_depends_on_the_cache() {
     let folder = tempfile::tempdir().unwrap();
-    let (source, reader) = (
-        start(&folder.path().join("a"), ""),
-        start(&folder.path().join("b"), "cache.disk_size: 8MiB"),
-    );
+    let source = start(&folder.path().join("a"), "");
+    let reader = start(&folder.path().join("b"), "cache.disk_size: 8MiB");
     reader.ok(&["connect", &source.address()]);
     let data = [content(1, 600), content(2, 1), content(3, 1), content(4, 1)];
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
@@ -224,8 +224,9 @@ fn the_settings_of_the_python_package_take_effect() {
 /// Files that share blocks, on a disk that holds a few of them.
 #[test]
 fn pins_survive_any_order_of_moves_collections_and_kills() {
-    let (folder, server, mut random) =
-        (tempfile::tempdir().unwrap(), Server::start(), Random::new());
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
+    let mut random = Random::new();
     let mut daemon = start(&folder.path().join("repo"), "storage.max: 2MiB");
     add_tier(&daemon, &server);
     let mut pinned = BTreeSet::new();
@@ -251,7 +252,8 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
             }
             (4, _) => daemon = start(&daemon.kill(), "storage.max: 2MiB"),
             _ => {
-                let (seed, kib) = (random.below(8), 1 + random.below(700));
+                let seed = random.below(8);
+                let kib = 1 + random.below(700);
                 let version = format!("--cid-version={}", seed % 2);
                 pinned.insert((
                     add(
@@ -277,7 +279,8 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
 
 #[test]
 fn a_pack_outlasts_the_loss_of_its_stubs() {
-    let (folder, server) = (tempfile::tempdir().unwrap(), Server::start());
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
     let daemon = start(&folder.path().join("repo"), "");
     add_tier(&daemon, &server);
     // A raw block: its loss does not stop a collection.
@@ -295,7 +298,8 @@ fn a_pack_outlasts_the_loss_of_its_stubs() {
 
 #[test]
 fn wrong_input_is_refused_with_its_remedy() {
-    let (folder, server) = (tempfile::tempdir().unwrap(), Server::start());
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
     let daemon = start(&folder.path().join("repo"), "");
     let refuses = |line: &str, words: &str| {
         let said = daemon.fails(&Vec::from_iter(line.split(' ')));
@@ -304,7 +308,8 @@ fn wrong_input_is_refused_with_its_remedy() {
             "{line}: {said}"
         );
     };
-    let (url, key) = (&server.url, daemon.repo.with_extension("key"));
+    let url = &server.url;
+    let key = daemon.repo.with_extension("key");
     let access = format!("--endpoint {url} --credentials-file {}", key.display());
     refuses("tier archive --all", "has no tier");
     refuses(
@@ -348,15 +353,11 @@ fn wrong_input_is_refused_with_its_remedy() {
 
 #[test]
 fn a_copied_repo_never_changes_the_objects_of_its_original() {
-    let (folder, server, data) = (
-        tempfile::tempdir().unwrap(),
-        Server::start(),
-        content(9, 64),
-    );
-    let (original, copied) = (
-        start(&folder.path().join("original"), ""),
-        folder.path().join("copy"),
-    );
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
+    let data = content(9, 64);
+    let original = start(&folder.path().join("original"), "");
+    let copied = folder.path().join("copy");
     add_tier(&original, &server);
     let cid = add(&original, &data, &[]);
     original.ok(&["tier", "archive", &cid]);
@@ -369,7 +370,8 @@ fn a_copied_repo_never_changes_the_objects_of_its_original() {
             .unwrap()
             .success()
     );
-    let (before, copy) = (server.objects().clone(), start(&copied, ""));
+    let before = server.objects().clone();
+    let copy = start(&copied, "");
     assert!(cat(&copy, &cid) == data);
     copy.ok(&["pin", "rm", &cid]);
     copy.run(&["repo", "gc"]);

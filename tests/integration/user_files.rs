@@ -150,7 +150,8 @@ fn texts_stay_texts_in_spreadsheets_and_terminals() {
         "a.jsonl",
         r#"{"cid":"$A","title":"=1+1","name":"@SUM(1,2)","tags":["x|y","\u001b[2J"]}"#,
     );
-    let (before, table) = (node.record(), node.said(&["meta", "export", "--csv"]));
+    let before = node.record();
+    let table = node.said(&["meta", "export", "--csv"]);
     assert!(table.contains(",\"'@SUM(1,2)\",'=1+1,"), "{table}");
     node.import("a.csv", &table);
     assert_eq!(node.record(), before);

@@ -279,7 +279,8 @@ fn apply(tree: &mut Tree, change: Change) {
             } else {
                 std::mem::take(file)
             };
-            let (start, end) = (offset as usize, offset as usize + bytes.len());
+            let start = offset as usize;
+            let end = offset as usize + bytes.len();
             new.resize(new.len().max(end), 0);
             new[start..end].copy_from_slice(&bytes);
             *file = new;
@@ -316,7 +317,8 @@ async fn changes(content: &Content, run: u64) -> Result<(), Fail> {
         files.rm(&[folder_of(old)], true, true).await?;
         say(&format!("gone {old}"));
     }
-    let (folder, mut tree) = (folder_of(run), Tree::new());
+    let folder = folder_of(run);
+    let mut tree = Tree::new();
     for number in 0.. {
         say(&format!("begin-change {run} {number}"));
         let change = change(&tree, &folder, number);
@@ -461,7 +463,8 @@ impl Known {
             let at = |text: &String| -> Result<bool, Fail> {
                 Ok(repo.pins().get(&text.parse()?)?.is_some())
             };
-            let (from, to) = (at(from)?, at(to)?);
+            let from = at(from)?;
+            let to = at(to)?;
             if from == to {
                 lost.push(format!(
                     "a pin that was being moved stands at {}",

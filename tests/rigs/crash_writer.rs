@@ -84,7 +84,8 @@ async fn write(dir: &Path) -> Result<(), Fail> {
     let run = begin(&repo)?;
 
     for writer in 0..BLOCK_WRITERS {
-        let (repo, fail) = (repo.clone(), fail.clone());
+        let repo = repo.clone();
+        let fail = fail.clone();
         tokio::spawn(async move {
             if let Err(error) = blocks(repo, run * 1_000_000_000 + writer * 100_000_000).await {
                 let _ = fail.send(format!("blocks: {error}")).await;
@@ -197,7 +198,8 @@ async fn entries(
             let batch: Vec<(u64, Bytes)> = (next..next + 1 + next % 5)
                 .map(|index| (index, entry(index, term)))
                 .collect();
-            let (first, to) = (next, next + batch.len() as u64 - 1);
+            let first = next;
+            let to = next + batch.len() as u64 - 1;
             next = to + 1;
             let done = done.clone();
             wal.append(
@@ -302,10 +304,8 @@ async fn check(dir: &Path) -> Result<(), Fail> {
             recovered.vote.as_deref().map(number)
         ));
     }
-    let (first, last) = (
-        known.entries.keys().next().copied(),
-        known.entries.keys().last().copied(),
-    );
+    let first = known.entries.keys().next().copied();
+    let last = known.entries.keys().last().copied();
     if let (Some(first), Some(last)) = (first, last) {
         let mut at = first;
         let mut held = BTreeMap::new();

@@ -156,10 +156,8 @@ fn history(reply: &HistoryReply) -> String {
     let mut lines = Vec::new();
     for change in &reply.changes {
         for setting in &change.settings {
-            let (before, after) = (
-                value(&setting.key, setting.before),
-                value(&setting.key, setting.after),
-            );
+            let before = value(&setting.key, setting.before);
+            let after = value(&setting.key, setting.after);
             let at = time::utc(change.time_ms);
             lines.push(format!(
                 "{} {at} (node {}) {}: {before} -> {after}",

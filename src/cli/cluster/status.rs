@@ -42,7 +42,8 @@ pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), 
 
 /// A label and its text, wrapped between words.
 fn field(label: &str, text: &str) -> String {
-    let (mut out, mut column) = (format!("{label:0$}", LABEL_WIDTH - 1), LABEL_WIDTH - 1);
+    let mut out = format!("{label:0$}", LABEL_WIDTH - 1);
+    let mut column = LABEL_WIDTH - 1;
     for word in text.split_whitespace() {
         let width = 1 + word.chars().count();
         if column + width > WIDTH && column >= LABEL_WIDTH {
@@ -86,10 +87,8 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         .members
         .iter()
         .find(|one| Some(&one.member.peer) == status.leader.as_ref());
-    let (me, leader_name) = (
-        &status.me,
-        whole(leader.and_then(|leader| leader.name.as_deref())),
-    );
+    let me = &status.me;
+    let leader_name = whole(leader.and_then(|leader| leader.name.as_deref()));
     let mut lines = vec![
         field("health", &health),
         field("cluster", &status.cluster),

@@ -267,7 +267,8 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         false => args.print.progress,
     };
     let progress = Progress::new(context, flag, "added", groups.len());
-    let (mut roots, mut errors) = (Vec::new(), Errors::new(groups.len()));
+    let mut roots = Vec::new();
+    let mut errors = Errors::new(groups.len());
     let mut streamed = Vec::new();
     let mut warnings = Vec::new();
     let incremental = &incremental(&args, context);
@@ -276,7 +277,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     } else {
         concurrency(&args.paths)
     };
-    let (shown, sent, how) = (&progress, &client, &options);
+    let shown = &progress;
+    let sent = &client;
+    let how = &options;
     let mut coming = stream::iter(groups.into_iter().enumerate())
         .map(|(number, paths)| async move {
             (
@@ -468,7 +471,8 @@ fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
         rules,
         dereference: args.dereference_symlinks,
     };
-    let (store, cids) = (&args.store, &args.cids);
+    let store = &args.store;
+    let cids = &args.cids;
     Ok(AddOptions {
         walk,
         dereference_args: args.dereference_args,

@@ -338,7 +338,8 @@ fn inspect(text: &str, context: &Context) -> Result<(), Failure> {
 impl InspectOutput {
     fn text(&self) -> String {
         let implied = self.version == 0;
-        let (codec, hash) = (&self.multicodec, &self.multihash);
+        let codec = &self.multicodec;
+        let hash = &self.multihash;
         let base = if implied {
             "implicit"
         } else {

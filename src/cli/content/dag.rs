@@ -338,7 +338,8 @@ impl StatOutput {
             .iter()
             .map(|dag| format!("{}\t{}\t{}\n", dag.cid, dag.blocks, dag.bytes))
             .collect();
-        let (total, shared) = (output::bytes(*unique_bytes), output::bytes(*shared_bytes));
+        let total = output::bytes(*unique_bytes);
+        let shared = output::bytes(*shared_bytes);
         format!(
             "CID\tBlocks\tSize\n{dags}\nSummary\nTotal Size: {unique_bytes} ({total})\nUnique Blocks: {unique_blocks}\n\
              Shared Size: {shared_bytes} ({shared})\nRatio: {ratio:.6}"
@@ -386,13 +387,11 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let importing = client.dag_import(&args.files, options, |done| progress.bytes(done));
     let mut lines = progress.while_counting(importing, counting).await?;
     drop(progress);
-    let (mut roots, mut read) = (
-        Vec::new(),
-        ImportStats {
-            block_count: 0,
-            block_bytes_count: 0,
-        },
-    );
+    let mut roots = Vec::new();
+    let mut read = ImportStats {
+        block_count: 0,
+        block_bytes_count: 0,
+    };
     while let Some(ImportEvent { root, stats }) = lines.next().await? {
         roots.extend(root);
         read = stats.unwrap_or(read);

@@ -104,13 +104,15 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
     let progress = Progress::new(context, args.progress, "written", items.len());
-    let (shown, args) = (&progress, &args);
+    let shown = &progress;
+    let args = &args;
     let mut coming = stream::iter(items.iter().enumerate())
         .map(
             |(number, item)| async move { (item, get(client, item, args, shown.of(number)).await) },
         )
         .buffered(MAX_CONCURRENT);
-    let (mut written, mut errors) = (Vec::new(), Errors::new(items.len()));
+    let mut written = Vec::new();
+    let mut errors = Errors::new(items.len());
     let getting = async {
         while let Some((item, got)) = coming.next().await {
             shown.item_done(got.is_ok());

@@ -38,7 +38,8 @@ pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> 
     }
     let mut rest = rest.iter();
     let command = rest.next().cloned().unwrap_or_default();
-    let (mut action, mut words) = (None, Vec::new());
+    let mut action = None;
+    let mut words = Vec::new();
     while let Some(word) = rest.next() {
         match word.to_str() {
             Some("--parallel") => {}

@@ -93,7 +93,8 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     // In tasks of their own: a request that is not polled while another reply is printed could time out.
     let tasks = Tasks::new();
     let request = |path: String| {
-        let (client, (reply, replied)) = (client.clone(), oneshot::channel());
+        let client = client.clone();
+        let (reply, replied) = oneshot::channel();
         let task = tasks.spawn("ls", async move {
             drop(reply.send(client.ls(&[path], look).await))
         });

@@ -282,10 +282,8 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let pins = client.pin_update(from, to, unpin).await?;
     node.close().await;
-    let (from, to) = (
-        pins.first().map_or(from, String::as_str),
-        pins.last().map_or(to, String::as_str),
-    );
+    let from = pins.first().map_or(from, String::as_str);
+    let to = pins.last().map_or(to, String::as_str);
     let output = UpdateOutput {
         from: from.into(),
         to: to.into(),

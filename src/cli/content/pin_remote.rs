@@ -271,7 +271,8 @@ async fn remove(
     selection: &Selection,
     force: bool,
 ) -> Result<(), Failure> {
-    let (mut query, mut removed) = (selection.query(), Vec::new());
+    let mut query = selection.query();
+    let mut removed = Vec::new();
     let mut pins = client
         .call_kubo("/api/v0/pin/remote/ls", &query)
         .await?
@@ -329,10 +330,8 @@ async fn service(
                     &[("stat", &stat.to_string())],
                 )
                 .await?;
-            let (all, mut listing) = (
-                reply.json::<RemoteServices>().await?.remote_services,
-                Listing::new(context),
-            );
+            let all = reply.json::<RemoteServices>().await?.remote_services;
+            let mut listing = Listing::new(context);
             all.into_iter()
                 .map(Service::of)
                 .try_for_each(|service| listing.item(&service, || service.text()))?;

@@ -353,7 +353,8 @@ fn line(found: &Version) -> String {
     let Version {
         name, version, cid, ..
     } = found;
-    let (size, time) = (bytes(found.size.unwrap_or(0)), time::utc(found.created_ms));
+    let size = bytes(found.size.unwrap_or(0));
+    let time = time::utc(found.created_ms);
     let aliases = if found.aliases.is_empty() {
         String::new()
     } else {

@@ -39,7 +39,8 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
-    let (mut stats, mut errors) = (Vec::new(), Errors::new(paths.len()));
+    let mut stats = Vec::new();
+    let mut errors = Errors::new(paths.len());
     let mut coming = stream::iter(&paths)
         .map(|path| async move { (path, client.stat(path).await) })
         .buffered(MAX_CONCURRENT);

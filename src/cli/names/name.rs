@@ -292,7 +292,8 @@ async fn get(name: &str, context: &Context) -> Result<(), Failure> {
 
 fn inspect(args: &InspectArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
-    let (mut record, limit) = (Vec::new(), MAX_RECORD_BYTES as u64 + 1);
+    let mut record = Vec::new();
+    let limit = MAX_RECORD_BYTES as u64 + 1;
     let read = match args.file.as_os_str() == "-" {
         true => io::stdin().take(limit).read_to_end(&mut record),
         false => File::open(&args.file).and_then(|file| file.take(limit).read_to_end(&mut record)),

@@ -37,7 +37,8 @@ impl Item for Ping {
 
 pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let (peer, count) = (args.peer, args.count.to_string());
+    let peer = args.peer;
+    let count = args.count.to_string();
     let mut lines = node
         .client()
         .call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)])

@@ -351,7 +351,8 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
             .filter_map(|line| Some(line.split(' ').nth(1)?.to_owned()))
             .collect()
     };
-    let (disconnected, absent): (_, Vec<String>) = (peers(&done), peers(&failed));
+    let disconnected = peers(&done);
+    let absent: Vec<String> = peers(&failed);
     if !done.is_empty() {
         context.show(&DisconnectOutput { disconnected }, || done.join("\n"))?;
     }
@@ -414,14 +415,12 @@ impl AddrsOutput {
             if several {
                 lines.push(format!("{id} ({})", addresses.len()));
             }
-            let (indent, end) = (
-                if several { "  " } else { "" },
-                if with_id {
-                    format!("/p2p/{id}")
-                } else {
-                    String::new()
-                },
-            );
+            let indent = if several { "  " } else { "" };
+            let end = if with_id {
+                format!("/p2p/{id}")
+            } else {
+                String::new()
+            };
             lines.extend(
                 addresses
                     .iter()

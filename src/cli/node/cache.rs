@@ -66,11 +66,9 @@ fn table(stats: &CacheStats) -> String {
         "tier", "hits", "share", "blocks", "size", "limit"
     );
     for row in &stats.tiers {
-        let (share, size, limit) = (
-            row.hits * 100 / all,
-            bytes(row.bytes),
-            row.capacity.map_or("-".into(), bytes),
-        );
+        let share = row.hits * 100 / all;
+        let size = bytes(row.bytes);
+        let limit = row.capacity.map_or("-".into(), bytes);
         text += &format!(
             "{:8}{:>12}{share:>5} %{:>12}{size:>12}{limit:>12}\n",
             row.tier, row.hits, row.blocks

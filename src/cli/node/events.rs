@@ -50,7 +50,8 @@ pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
         context.note("waiting for events");
         Ok(lines)
     };
-    let (mut heartbeat, mut last) = (Duration::ZERO, args.after);
+    let mut heartbeat = Duration::ZERO;
+    let mut last = args.after;
     let print_next = async |lines: &mut Lines| loop {
         let ended = move |why: &str| {
             Failure::new(last.map_or_else(

@@ -74,7 +74,8 @@ impl IdOutput {
             [] => "  none: no daemon runs".to_owned(),
             items => items.iter().map(|item| format!("\n  {item}")).collect(),
         };
-        let (addresses, protocols) = (list(&self.addresses), list(&self.protocols));
+        let addresses = list(&self.addresses);
+        let protocols = list(&self.protocols);
         format!(
             "peer id    {}\nversion    {}\naddresses{addresses}\nprotocols{protocols}",
             self.id, self.agent_version

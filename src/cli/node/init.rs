@@ -44,7 +44,8 @@ pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
         )),
         None => {}
     }
-    let (id, repo) = (report.peer_id.to_string(), repo.display().to_string());
+    let id = report.peer_id.to_string();
+    let repo = repo.display().to_string();
     let output = InitOutput {
         id,
         repo,
@@ -54,10 +55,8 @@ pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
 }
 
 fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
-    let (key, search) = (
-        keys::find("network.profile").expect("the setting is in the table"),
-        context.search(),
-    );
+    let key = keys::find("network.profile").expect("the setting is in the table");
+    let search = context.search();
     if let (
         Search {
             named: None,

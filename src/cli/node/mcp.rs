@@ -121,7 +121,8 @@ async fn serve_http(
     let guards = Guards {
         requires_token: !host.is_loopback() || server.client.uses_socket(),
     };
-    let (mut stop, tasks) = (Stop::listen()?, Tasks::new());
+    let mut stop = Stop::listen()?;
+    let tasks = Tasks::new();
     context.note(&format!(
         "MCP is served at {}://{address}{}",
         if tls.is_some() { "https" } else { "http" },

@@ -72,7 +72,8 @@ pub async fn show(context: &Context) -> Result<(), Failure> {
 }
 
 fn text(status: &DaemonStatus) -> String {
-    let (ProcessHealth { node, process }, requests) = (&status.health, &status.requests);
+    let ProcessHealth { node, process } = &status.health;
+    let requests = &status.requests;
     let mut lines = vec![
         format!(
             "daemon    {}, pid {}, up {}",
@@ -118,10 +119,8 @@ fn text(status: &DaemonStatus) -> String {
 pub async fn shutdown(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let DaemonStatus { health, .. } = node.client().get_json("/status", &[]).await?;
-    let (pid, lock) = (
-        health.process.pid,
-        Path::new(&health.node.repo).join("lock"),
-    );
+    let pid = health.process.pid;
+    let lock = Path::new(&health.node.repo).join("lock");
     let is_local = is_held_by(&lock, pid);
     node.client()
         .call_kubo("/api/v0/shutdown", &[])

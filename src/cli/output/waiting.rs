@@ -157,7 +157,8 @@ fn progress(peers: usize, wait: &WaitReply) -> String {
             } else {
                 String::new()
             };
-            let (peers, providers) = (count(peers, "peer"), count(providers, "provider"));
+            let peers = count(peers, "peer");
+            let providers = count(providers, "provider");
             format!("{peers} connected, {asked} asked{without}, {providers} found")
         }
     }

@@ -105,7 +105,8 @@ impl Cluster {
         credential: Credential,
         storage_max: impl Fn() -> Option<u64>,
     ) {
-        let (mut policy, mut logged) = (None, None);
+        let mut policy = None;
+        let mut logged = None;
         loop {
             tokio::time::sleep(needs.window / SAMPLES as u32).await;
             let Some(link) = self
@@ -115,7 +116,8 @@ impl Cluster {
             else {
                 continue;
             };
-            let (dir, stored) = (link.repo.dir(), link.repo.blocks().stat().disk_bytes);
+            let dir = link.repo.dir();
+            let stored = link.repo.blocks().stat().disk_bytes;
             let begin =
                 || RolePolicy::new(link.role == Role::Worker && !dir.join(DRAIN_MARKER).exists());
             let works = policy.get_or_insert_with(begin).sample(needs.share(

@@ -27,7 +27,8 @@ const MEASURE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Splits items into parts that fit into a log entry.
 fn parts<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<T>>::new(), 0);
+    let mut parts = Vec::<Vec<T>>::new();
+    let mut bytes = 0;
     for item in items {
         bytes += cbor::to_vec(&item).len();
         match parts.last_mut() {
@@ -287,10 +288,8 @@ impl Cluster {
 
     /// A holder of an earlier release cannot measure, and counts as 0.
     async fn measure(&self, holder: PeerId, cid: Cid, origins: Vec<Multiaddr>) -> Option<u64> {
-        let (link, request) = (
-            self.link().ok()?,
-            RpcRequest::Catalog(Box::new(CatalogRequest::Measure { cid, origins })),
-        );
+        let link = self.link().ok()?;
+        let request = RpcRequest::Catalog(Box::new(CatalogRequest::Measure { cid, origins }));
         let response = match holder == link.peer {
             true => link.call_any_master(request, MEASURE_LIMIT).await,
             false => link.call_member(holder, request, MEASURE_LIMIT).await,

@@ -112,10 +112,8 @@ impl Cluster {
         let Ok(link) = self.link() else {
             return Vec::new();
         };
-        let (mut peers, leader) = (
-            Vec::from_iter(link.masters().iter().map(|master| master.peer)),
-            link.leader(),
-        );
+        let mut peers = Vec::from_iter(link.masters().iter().map(|master| master.peer));
+        let leader = link.leader();
         peers.sort_by_key(|peer| Some(*peer) != leader);
         peers
     }

@@ -16,7 +16,8 @@ const RETRY: Backoff = Backoff {
 impl Cluster {
     /// Publishes these facts in each membership of this node.
     pub(crate) fn describe(&self, facts: Facts) {
-        let (cluster, mut roles) = (self.clone(), self.watch_role());
+        let cluster = self.clone();
+        let mut roles = self.watch_role();
         self.inner
             .parts
             .tasks

@@ -33,7 +33,8 @@ pub(crate) struct Enrolment {
 impl Cluster {
     /// Answers nodes that prove the secret from now on.
     pub(crate) fn enrolment(&self, options: FoundingOptions) -> Result<Enrolment, ClusterError> {
-        let (parts, cluster) = (&self.inner.parts, self.clone());
+        let parts = &self.inner.parts;
+        let cluster = self.clone();
         self.inner
             .founds_itself
             .store(options.expect.is_some(), Ordering::Relaxed);
@@ -87,8 +88,10 @@ impl Enrolment {
     /// Returns when this node is a member; fails only if trying again cannot help.
     pub fn complete(&self) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
-            let (mut dialled, mut last, mut since, mut due) =
-                (Dialled::new(), String::new(), time::now(), REMINDER.0);
+            let mut dialled = Dialled::new();
+            let mut last = String::new();
+            let mut since = time::now();
+            let mut due = REMINDER.0;
             while self.cluster.membership().is_none() {
                 let obstacle = match self.round(&mut dialled).await {
                     Ok(()) | Err(ClusterError::AlreadyMember { .. }) => continue,

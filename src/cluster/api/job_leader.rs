@@ -52,10 +52,8 @@ impl Cluster {
         request: String,
         wait_ms: u32,
     ) -> Result<String, ClusterError> {
-        let (link, limit) = (
-            self.link()?,
-            REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into()),
-        );
+        let link = self.link()?;
+        let limit = REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into());
         match link
             .wait_for_leader(RpcRequest::Jobs { request, wait_ms }, limit)
             .await?
@@ -266,7 +264,8 @@ impl JobLeader {
 
     /// Waits a moment for a feature level; the error says `what` that allows.
     pub async fn require_level(&self, level: u32, what: &str) -> Result<(), ClusterError> {
-        let (raft, began) = (&self.tasks.raft, crate::base::time::now());
+        let raft = &self.tasks.raft;
+        let began = crate::base::time::now();
         while raft.state().level().map_err(storage)? < level {
             if began.elapsed() > LEVEL_LIMIT {
                 return Err(refused(

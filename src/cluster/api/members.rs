@@ -237,7 +237,8 @@ impl Cluster {
 
     /// Completes a switch of roles or a readmission after the old membership has ended: joins with the token until that expires.
     pub(crate) async fn join_again(&self, masters: Vec<MasterInfo>, next: NextRole) {
-        let (repo, own) = (&self.inner.parts.repo, self.inner.parts.net.local_peer());
+        let repo = &self.inner.parts.repo;
+        let own = self.inner.parts.net.local_peer();
         // A master may be connected at another address than the saved ones.
         let others = masters.into_iter().filter(|master| master.peer != own);
         let addrs: Vec<_> = others

@@ -102,14 +102,12 @@ impl Cluster {
         state: PinState,
         after: Option<PinId>,
     ) -> Result<(Vec<Cid>, Option<PinId>), ClusterError> {
-        let (link, request) = (
-            self.link()?,
-            CopiesRequest::List {
-                state,
-                leaving: None,
-                after,
-            },
-        );
+        let link = self.link()?;
+        let request = CopiesRequest::List {
+            state,
+            leaving: None,
+            after,
+        };
         match link
             .wait_for_leader(RpcRequest::Copies(request), REQUEST_TIMEOUT)
             .await?
@@ -146,10 +144,8 @@ impl Cluster {
         let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else {
             return None;
         };
-        let (some, without) = (
-            if next.is_some() { "at least " } else { "" },
-            pins.iter().filter(|(_, copies)| *copies == 0),
-        );
+        let some = if next.is_some() { "at least " } else { "" };
+        let without = pins.iter().filter(|(_, copies)| *copies == 0);
         let counts = crate::cluster::model::alerts::lacking_copies(
             pins.len() as u64,
             without.count() as u64,

@@ -109,7 +109,8 @@ impl Cluster {
             return;
         }
         // Soon after a start: all masters may have new addresses.
-        let (mut pause, mut dialled) = (RETRY_INTERVAL / 8, meeting::Dialled::new());
+        let mut pause = RETRY_INTERVAL / 8;
+        let mut dialled = meeting::Dialled::new();
         loop {
             tokio::time::sleep(pause).await;
             pause = RETRY_INTERVAL.min(2 * pause);

@@ -179,13 +179,11 @@ impl Cluster {
         kind: &str,
         author: PeerId,
     ) -> Result<Vec<HandlerInfo>, ClusterError> {
-        let (link, request) = (
-            self.link()?,
-            WorkerRequest::Handlers {
-                kind: kind.into(),
-                author,
-            },
-        );
+        let link = self.link()?;
+        let request = WorkerRequest::Handlers {
+            kind: kind.into(),
+            author,
+        };
         match Box::pin(link.wait_for_leader(RpcRequest::Worker(request), REQUEST_TIMEOUT)).await? {
             RpcResponse::Worker(WorkerResponse::Handlers(handlers)) => Ok(handlers),
             _ => Err(unexpected(link.peer)),
@@ -297,7 +295,8 @@ impl Cluster {
         after: u64,
         wait: Duration,
     ) -> Result<TaskRecord, ClusterError> {
-        let (link, wait_ms) = (self.link()?, wait_ms(wait));
+        let link = self.link()?;
+        let wait_ms = wait_ms(wait);
         match link
             .call_any_master(
                 RpcRequest::TaskChange {
@@ -341,7 +340,8 @@ impl Cluster {
         offset: u64,
         wait: Duration,
     ) -> Result<TaskOutput, ClusterError> {
-        let (link, wait_ms) = (self.link()?, wait_ms(wait));
+        let link = self.link()?;
+        let wait_ms = wait_ms(wait);
         let request = RpcRequest::Output {
             task,
             fence: attempt,

@@ -76,7 +76,8 @@ impl ApiTokens {
     }
 
     pub async fn create(&self, token: &ApiTokenRecord) -> Result<(), ClusterError> {
-        let (name, now_ms) = (&token.name, self.0.clock.now_ms());
+        let name = &token.name;
+        let now_ms = self.0.clock.now_ms();
         let is_valid = |other: &ApiTokenRecord| other.expires_ms.is_none_or(|end| now_ms < end);
         self.change(&|all| {
             let conflict = if all.get(name).is_some_and(is_valid) {

@@ -127,7 +127,9 @@ impl View {
 
     /// Why there is no cluster yet, for the operator.
     pub fn obstacle(&self) -> String {
-        let (expect, size, present) = (self.expect, self.size(), self.all().count());
+        let expect = self.expect;
+        let size = self.size();
+        let present = self.all().count();
         match &self.own.vote {
             _ if self.is_crowded() => format!(
                 "{size} masters could found two clusters of {expect}; set cluster.expect to at least {}",

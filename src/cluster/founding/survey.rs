@@ -85,7 +85,8 @@ impl Founding {
     /// Asks the join list, and the masters that have called.
     pub async fn survey(&self, role: Role, dialled: &mut Dialled) -> Result<Survey, ClusterError> {
         let secrets = self.secrets_of(role)?;
-        let (mut survey, mut listed) = (Survey::default(), BTreeSet::<Multiaddr>::new());
+        let mut survey = Survey::default();
+        let mut listed = BTreeSet::<Multiaddr>::new();
         for resolved in join_all(self.options.join.iter().map(resolve_host)).await {
             match resolved {
                 Ok(addrs) => listed.extend(addrs),

@@ -79,7 +79,8 @@ impl World {
                 Process::Decided(view.decide(self.random.random()))
             };
         };
-        let (own, other) = (&self.nodes[n], &self.nodes[at]);
+        let own = &self.nodes[n];
+        let other = &self.nodes[at];
         if matches!(other.process, Process::Off)
             || (own.side, own.secret) != (other.side, other.secret)
         {
@@ -190,8 +191,9 @@ fn every_start_order_founds_with_the_third_master() {
     for (size, orders) in [(3, 6), (5, 120)] {
         for order in 0..orders {
             // One seed, so that the orders are those of the same peer IDs.
-            let (mut world, mut off, mut rest) =
-                (World::new(1, size, 3), Vec::from_iter(0..size), order);
+            let mut world = World::new(1, size, 3);
+            let mut off = Vec::from_iter(0..size);
+            let mut rest = order;
             for started in 1..=size {
                 let choices = off.len();
                 world.nodes[off.remove(rest % choices)].process = Process::Idle;

@@ -125,8 +125,9 @@ impl Founding {
             Class::Control,
             MAX_STREAMS.1,
         ));
-        let (founding, link, limits) =
-            (&self, &link, &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1));
+        let founding = &self;
+        let link = &link;
+        let limits = &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
         let serve_one = |Inbound {
                              peer, mut stream, ..
                          }| async move {

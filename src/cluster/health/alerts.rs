@@ -26,7 +26,8 @@ const MAX_TAKEOVERS: u32 = 10;
 impl Monitor {
     /// Looks for problems, on the leader.
     pub async fn watch_alerts(&self) {
-        let (mut alerts, mut unreached) = (Alerts::default(), UnreachedMasters::default());
+        let mut alerts = Alerts::default();
+        let mut unreached = UnreachedMasters::default();
         loop {
             let of_tasks = self.tasks.ask(LeaderMsg::Problem).await.unwrap_or_default();
             match self.problems(&mut unreached, boot_ms()) {
@@ -91,7 +92,9 @@ impl Monitor {
         let silent = |member: &Member| self.members.is_silent(member.node);
         let status = |member: &Member| {
             let state = super::status::shown_state(member.state, silent(member));
-            let (peer, node, role) = (member.peer, member.node, member.role);
+            let peer = member.peer;
+            let node = member.node;
+            let role = member.role;
             MemberStatus {
                 peer,
                 node,

@@ -18,7 +18,8 @@ use crate::cluster::state::{Event, MAX_LIVE_TASKS, StateError};
 impl Monitor {
     /// Adds the present values to `registry`. Only the leader has those of the whole cluster, so that sums count them once.
     pub fn sample(&self, registry: &mut Registry) -> Result<(), StateError> {
-        let (raft, state) = (self.raft.status(), self.raft.state());
+        let raft = self.raft.status();
+        let state = self.raft.state();
         let mut gauge = |name: &str, help: &str, value: u64| {
             registry.register(name, help, ConstGauge::new(value as i64))
         };

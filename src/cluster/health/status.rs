@@ -14,7 +14,8 @@ use crate::cluster::model::{MemberState, storage, view::MemberStatus};
 
 /// The status; if no leader vouches for it, with the states by what this master can reach.
 pub async fn status(monitor: &Monitor) -> Response {
-    let (link, limit) = (&monitor.link, status_limit(&monitor.link));
+    let link = &monitor.link;
+    let limit = status_limit(&monitor.link);
     // It begins while a silent leader is still waited for, or both waits would outlast the caller's patience.
     let early = tokio::time::sleep(limit / 4)
         .then(|()| answering_masters(link, limit))
@@ -62,7 +63,8 @@ async fn answering_masters(link: &Link, limit: Duration) -> Vec<PeerId> {
 }
 
 async fn logged(monitor: &Monitor) -> Response {
-    let (link, limit) = (&monitor.link, status_limit(&monitor.link));
+    let link = &monitor.link;
+    let limit = status_limit(&monitor.link);
     let raft = monitor.raft.watch().borrow().clone();
     if let (false, Some(leader)) = (raft.is_leader, raft.leader_info.as_ref()) {
         // Only the leader knows which members are suspect; without its response, use the applied state.

@@ -62,7 +62,8 @@ impl Link {
     /// leader last, the rest.
     pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
         let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
-        let (leader, former) = (self.leader(), *lock(&self.former_leader));
+        let leader = self.leader();
+        let former = *lock(&self.former_leader);
         // A leader without a connection is most likely down: reachable masters know its successor.
         peers.sort_by_key(|p| {
             (
@@ -105,8 +106,9 @@ impl Link {
         ask: RpcRequest,
         limit: Duration,
     ) -> Response {
-        let (repeatable, wait_ms, mut elections) =
-            (ask.is_repeatable(), ask.wait_ms(), self.elections());
+        let repeatable = ask.is_repeatable();
+        let wait_ms = ask.wait_ms();
+        let mut elections = self.elections();
         let successor = async {
             loop {
                 let leader = elections.successor(peer).await;
@@ -220,7 +222,8 @@ impl Link {
     /// for fails at once: the leader has decided so, or this member has too many calls.
     pub async fn call_any_master(&self, ask: RpcRequest, limit: Duration) -> Response {
         if self.master.is_some() {
-            let (own, handler) = (self.certificate(), self.handler()?);
+            let own = self.certificate();
+            let handler = self.handler()?;
             return match tokio::time::timeout(limit, handler.answer(&own, FEATURE_LEVEL, ask)).await
             {
                 Ok(answer) => answer,
@@ -239,7 +242,8 @@ impl Link {
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {
             'rounds: loop {
-                let (mut round, mut outdated) = (Round::default(), Vec::new());
+                let mut round = Round::default();
+                let mut outdated = Vec::new();
                 while let Some(peer) = round.next(self.candidates(round.named)) {
                     let elections = self.elections();
                     match self
@@ -323,7 +327,8 @@ impl Link {
 
     /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
     pub async fn wait_for_leader(&self, request: RpcRequest, limit: Duration) -> Response {
-        let (deadline, mut left) = (time::timer_now() + limit, limit);
+        let deadline = time::timer_now() + limit;
+        let mut left = limit;
         loop {
             let error = match self.call_leader(request.clone(), left).await {
                 Err(error) if error.kind() == Kind::Offline => error,

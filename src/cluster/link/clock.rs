@@ -33,7 +33,8 @@ const REPEAT_MS: (u64, u64, u64, u64) = (10_000, 600_000, 60_000, 5_000);
 
 /// One sentence for each wrong clock of this node and of the masters.
 pub fn warnings(link: &Link) -> Vec<String> {
-    let (clock, now) = (&link.clock, link.clock.now());
+    let clock = &link.clock;
+    let now = link.clock.now();
     let (own, masters) = {
         let clocks = clock.clocks();
         (clocks.ahead_ms(now), clocks.masters_ahead_ms(now))
@@ -129,7 +130,8 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
 pub async fn compare(link: Arc<Link>) {
     let own = link.role == Role::Master;
     let mut due: HashMap<PeerId, u64> = HashMap::new();
-    let (mut reported, mut rounds) = (Vec::new(), 0u64);
+    let mut reported = Vec::new();
+    let mut rounds = 0u64;
     loop {
         let masters: Vec<PeerId> = link
             .masters()

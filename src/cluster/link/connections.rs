@@ -61,7 +61,8 @@ pub async fn dial_masters(link: Arc<Link>) {
                 dials.values_mut().for_each(|d| (d.failures, d.next_ms) = (0, 0));
             }
         }
-        let (now, masters) = (boot_ms(), link.masters());
+        let now = boot_ms();
+        let masters = link.masters();
         lock(&dials).retain(|peer, _| masters.iter().any(|m| m.peer == *peer));
         for MasterInfo { peer, .. } in masters {
             if peer == link.peer || link.net.peers().is_connected(&peer) {
@@ -75,7 +76,8 @@ pub async fn dial_masters(link: Arc<Link>) {
                 }
                 dial.under_way = true;
             }
-            let (own, dials) = (link.clone(), dials.clone());
+            let own = link.clone();
+            let dials = dials.clone();
             link.tasks.spawn("dial master", async move {
                 let reached = own.net.peers().connect_peer(peer, Vec::new()).await;
                 let mut dials = lock(&dials);
@@ -220,7 +222,8 @@ impl Unreachable {
         if !link.net.peers().is_connected(&peer) && !self.may_try(&peer, boot_ms()) {
             return None;
         }
-        let (own, (respond, response)) = (link.clone(), oneshot::channel());
+        let own = link.clone();
+        let (respond, response) = oneshot::channel();
         link.tasks.spawn("heartbeat", async move {
             let _ = respond.send(own.call(peer, hello(&own), LATE_HEARTBEAT).await);
         });
@@ -354,7 +357,9 @@ mod tests {
 
     #[test]
     fn refreshes_for_an_unreachable_master_become_rare() {
-        let (mut refresh, gone, other) = (Refresh::default(), PeerId::random(), PeerId::random());
+        let mut refresh = Refresh::default();
+        let gone = PeerId::random();
+        let other = PeerId::random();
         let mut asked = |hour: u64, away: &[PeerId]| {
             in_hour(hour, |now| {
                 let due = refresh.due(away.to_vec(), now);
@@ -378,7 +383,8 @@ mod tests {
 
     #[test]
     fn heartbeats_to_an_unreachable_master_back_off() {
-        let (mut unreachable, peer) = (Unreachable::default(), PeerId::random());
+        let mut unreachable = Unreachable::default();
+        let peer = PeerId::random();
         let sent = in_hour(0, |now| {
             let may = unreachable.may_try(&peer, now);
             if may {

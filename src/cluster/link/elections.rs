@@ -64,7 +64,8 @@ pub async fn inquire(link: Arc<Link>) {
         let Some(silent) = *overdue.borrow_and_update() else {
             continue;
         };
-        let (mut elections, pause) = (link.elections(), tokio::time::sleep(OVERDUE));
+        let mut elections = link.elections();
+        let pause = tokio::time::sleep(OVERDUE);
         let inquiry = async {
             let (from, leader) = other_leader(&link, silent).await?;
             // A master that is alive answers its calls itself, and may know better than one that is cut off.
@@ -137,7 +138,8 @@ pub async fn announce(link: Arc<Link>) {
 
 async fn notify_members(link: &Link, leader: PeerId) {
     // Leechers are in no list, and masters learn it from Raft.
-    let (mut members, masters) = (link.net.peers().connected(), link.masters());
+    let mut members = link.net.peers().connected();
+    let masters = link.masters();
     members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
     let tell = |peer| async move {

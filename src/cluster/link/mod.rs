@@ -498,11 +498,9 @@ mod tests {
 
     #[test]
     fn a_master_is_named_by_a_loopback_address_only_if_it_has_no_other() {
-        let (peer, loopback, other) = (
-            PeerId::random(),
-            "/ip4/127.0.0.1/tcp/4001",
-            "/ip4/192.0.2.1/tcp/4001",
-        );
+        let peer = PeerId::random();
+        let loopback = "/ip4/127.0.0.1/tcp/4001";
+        let other = "/ip4/192.0.2.1/tcp/4001";
         let named = |addrs: &[&str]| {
             describe(&MasterInfo {
                 peer,

@@ -49,10 +49,8 @@ mod tests {
     #[test]
     fn only_the_address_of_a_nat_is_added_and_the_list_is_stable() {
         let at = |ip: &str| format!("/ip4/{ip}/tcp/4001").parse::<Multiaddr>().unwrap();
-        let (own, mut outer) = (
-            vec![at("127.0.0.1"), at("10.0.0.2")],
-            OuterAddresses::default(),
-        );
+        let own = vec![at("127.0.0.1"), at("10.0.0.2")];
+        let mut outer = OuterAddresses::default();
         let mut seen = |ip: &str| {
             outer.add(ip.parse().unwrap(), &own);
             let all = outer.with(own.clone());

@@ -90,7 +90,8 @@ impl Pipelines {
         request: RpcRequest,
         limit: Duration,
     ) -> Result<Option<RpcResponse>, ClusterError> {
-        let (queue, (responder, response)) = (self.queue(link, peer), oneshot::channel());
+        let queue = self.queue(link, peer);
+        let (responder, response) = oneshot::channel();
         let calling = async {
             queue.send((request, responder)).await.ok()?;
             response.await.ok()
@@ -117,13 +118,11 @@ impl Pipelines {
         open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
         let start = || {
             let (queue, calls) = mpsc::channel(QUEUE);
-            let (net, opening) = (
-                link.net.clone(),
-                Opening {
-                    level: FEATURE_LEVEL,
-                    certificate: link.certificate(),
-                },
-            );
+            let net = link.net.clone();
+            let opening = Opening {
+                level: FEATURE_LEVEL,
+                certificate: link.certificate(),
+            };
             link.tasks.spawn("pipelined calls", async move {
                 if let Err(error) = drive(net, peer, opening, calls).await {
                     tracing::debug!(%peer, %error, "the stream of pipelined calls ended");
@@ -157,7 +156,8 @@ async fn drive(
     };
     frame::write(&mut stream, &opening).await?;
     let (reader, mut writer) = stream.split();
-    let (waiting, mut next) = (Mutex::new(HashMap::<u64, Responder>::new()), 0u64);
+    let waiting = Mutex::new(HashMap::<u64, Responder>::new());
+    let mut next = 0u64;
     let calls = tokio_stream::StreamExt::timeout(ReceiverStream::new(calls), IDLE);
     let requests =
         tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
@@ -187,16 +187,16 @@ pub async fn serve(link: Arc<Link>) {
         .streams()
         .accept(&[PROTOCOL], Class::Control, QUEUE);
     let unauthenticated = PeerLimits::unauthenticated();
-    let (streams, calls) = (
-        PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1),
-        PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1),
-    );
+    let streams = PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
+    let calls = PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1);
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
         let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
             continue;
         };
-        let (own, streams, calls) = (link.clone(), streams.clone(), calls.clone());
+        let own = link.clone();
+        let streams = streams.clone();
+        let calls = calls.clone();
         link.tasks.spawn("pipelined calls", async move {
             if let Err(error) = serve_stream(&own, peer, stream, permit, &streams, &calls).await {
                 tracing::debug!(%peer, %error, "a stream of pipelined calls ended");
@@ -232,7 +232,8 @@ async fn serve_stream(
         };
         return Ok(timeout(OPENING_LIMIT, refusing).await.unwrap_or(Ok(()))?);
     }
-    let (is_member, from) = (link.is_member(&peer), &certificate);
+    let is_member = link.is_member(&peer);
+    let from = &certificate;
     let Some(_stream) = streams.try_acquire(peer, is_member) else {
         return Ok(());
     };
@@ -265,7 +266,8 @@ async fn serve_stream(
             response.unwrap_or_else(|error| RpcResponse::Error(error.to_wire())),
         )
     };
-    let ((reader, mut writer), (respond, responses)) = (stream.split(), mpsc::channel(QUEUE));
+    let (reader, mut writer) = stream.split();
+    let (respond, responses) = mpsc::channel(QUEUE);
     let answering = async {
         let mut requests = std::pin::pin!(frame::read_all(reader, MAX_FRAME_BYTES));
         let mut running = FuturesUnordered::new();

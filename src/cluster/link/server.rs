@@ -52,7 +52,8 @@ async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
         let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
             continue;
         };
-        let (own, limits) = (link.clone(), limits.clone());
+        let own = link.clone();
+        let limits = limits.clone();
         link.tasks.spawn("cluster call", async move {
             if let Err(e) = serve(&own, inbound, permit, &limits).await {
                 tracing::debug!(%peer, "a call failed: {e}");

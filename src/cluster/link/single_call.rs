@@ -15,7 +15,8 @@ pub(crate) async fn send_call(
     peer: PeerId,
     call: &Call,
 ) -> Result<Stream, ClusterError> {
-    let (streams, protocols) = (net.streams(), call.ask.protocols());
+    let streams = net.streams();
+    let protocols = call.ask.protocols();
     let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
         Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
             // A daemon that is starting, or is no member, speaks neither version.

@@ -110,7 +110,9 @@ impl Link {
         for _ in 0..MAX_TRIES {
             let (mut rows, of_string) = self.fetch(&path, limit).await?;
             let before = T::decode(&rows).map_err(storage)?.remove(key);
-            let (mut row, mut writes, now_ms) = (before.clone(), Vec::new(), self.clock.now_ms());
+            let mut row = before.clone();
+            let mut writes = Vec::new();
+            let now_ms = self.clock.now_ms();
             let done = edit(&mut row, &mut writes)?;
             if row == before && writes.is_empty() {
                 return Ok(done);

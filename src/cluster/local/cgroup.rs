@@ -29,10 +29,8 @@ pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
             .skip(3)
             .map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         // In a container the mount's root is the container's own group.
-        let (root, at) = (
-            paths.next().filter(|_| is_wanted)?,
-            PathBuf::from(paths.next()?),
-        );
+        let root = paths.next().filter(|_| is_wanted)?;
+        let at = PathBuf::from(paths.next()?);
         Some(
             Path::new(group)
                 .strip_prefix(root)

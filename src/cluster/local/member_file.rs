@@ -61,7 +61,9 @@ pub struct NextRole {
 impl MemberFile {
     /// Creates the record of a membership.
     pub fn new(certificate: Certificate, masters: Vec<MasterInfo>) -> Self {
-        let (cluster, node, role) = (certificate.cluster(), certificate.node, certificate.role);
+        let cluster = certificate.cluster();
+        let node = certificate.node;
+        let role = certificate.role;
         MemberFile {
             v: VERSION,
             cluster,

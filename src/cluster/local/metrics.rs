@@ -122,7 +122,8 @@ impl ClusterMetrics {
             "Open alerts by name, on the leader; no-leader on every master",
             alerts,
         );
-        let (below, without) = (counts.under_replicated.clone(), counts.unavailable.clone());
+        let below = counts.under_replicated.clone();
+        let without = counts.unavailable.clone();
         registry.register(
             "cluster_pins_under_replicated",
             "Pins below their target of copies, on the leader",

@@ -53,10 +53,8 @@ pub(crate) fn cgroup_memory() -> Option<platform::Memory> {
 
 /// As [`measure`], with the disk space that the storage limit leaves.
 pub(crate) fn usable(repo: &Repo, tasks: u32) -> Resources {
-    let (all, limit) = (
-        measure(repo.dir(), tasks),
-        repo.blocks().limit().unwrap_or(u64::MAX),
-    );
+    let all = measure(repo.dir(), tasks);
+    let limit = repo.blocks().limit().unwrap_or(u64::MAX);
     let disk_free = all
         .disk_free
         .min(limit.saturating_sub(repo.blocks().stat().disk_bytes));

@@ -44,7 +44,8 @@ impl RolePolicy {
         }
         let window = &*self.window.make_contiguous();
         let mean = |half: &[f64]| half.iter().sum::<f64>() / half.len() as f64;
-        let (early, late) = (mean(&window[..SAMPLES / 2]), mean(&window[SAMPLES / 2..]));
+        let early = mean(&window[..SAMPLES / 2]);
+        let late = mean(&window[SAMPLES / 2..]);
         // The share one window later, if the trend lasts.
         let ahead = late + 2.0 * (late - early);
         let is_short = window.iter().all(|share| *share < 1.0);
@@ -112,7 +113,9 @@ mod tests {
 
     #[test]
     fn a_node_that_is_short_only_as_a_worker_tries_ever_more_rarely() {
-        let (mut policy, mut works, mut tries) = (RolePolicy::new(true), true, Vec::new());
+        let mut policy = RolePolicy::new(true);
+        let mut works = true;
+        let mut tries = Vec::new();
         for n in 1..=2_000 {
             let next = policy.sample(if works { 0.5 } else { 2.0 });
             tries.extend((next && !works).then_some(n));

@@ -177,7 +177,9 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_leader_is_no_silence_of_the_members() {
-        let (mut health, lost, early) = (FailureDetector::default(), NodeId(2), NodeId(3));
+        let mut health = FailureDetector::default();
+        let lost = NodeId(2);
+        let early = NodeId(3);
         for node in [A, lost, early] {
             health.watch(node, node == lost, 20_000);
         }

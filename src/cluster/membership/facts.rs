@@ -120,7 +120,8 @@ async fn record(
     }
 
     // In whole days, so that a restart writes nothing.
-    let (now, key) = (link.clock.now_ms(), from.peer.to_string());
+    let now = link.clock.now_ms();
+    let key = from.peer.to_string();
     let expires_ms = from
         .node
         .is_none()

@@ -180,7 +180,8 @@ pub(crate) fn meet(
         .ok_or(ClusterError::Busy {
             what: "introductions",
         })?;
-    let (own, master) = (link.clone(), from.peer);
+    let own = link.clone();
+    let master = from.peer;
     link.tasks.spawn("introduction", async move {
         if let Err(error) = connect(&own, master, peer, addrs, false).await {
             tracing::debug!(%peer, %master, %error, "an introduced member was not reached");

@@ -189,7 +189,8 @@ async fn check_clock(
     let Ok(Some(found)) = clock::request_time(net, peer).await else {
         return Ok(());
     };
-    let (here, there) = (clock.own_ms(), found.cluster_ms);
+    let here = clock.own_ms();
+    let there = found.cluster_ms;
     let wrong = here.abs_diff(there) > MAX_SKEW_MS;
     let ahead_ms = here.saturating_sub(there) as i64 - there.saturating_sub(here) as i64;
     match (token.check(role, here), token.check(role, there)) {

@@ -111,7 +111,8 @@ impl Members {
     }
 
     pub(super) fn heard_master(&self, node: NodeId, info: MasterInfo, level: u32) {
-        let (is_cloned, mut heard) = (self.takeovers(node) > Some(1), self.heard());
+        let is_cloned = self.takeovers(node) > Some(1);
+        let mut heard = self.heard();
         heard.detector.heard(node, boot_ms());
         // Two daemons with one identity would change its addresses with each heartbeat.
         let info = heard
@@ -156,17 +157,16 @@ impl Members {
 
     /// Notes that the leader runs; returns the time.
     fn check(&self) -> u64 {
-        let (mut heard, now) = (self.heard(), boot_ms());
+        let mut heard = self.heard();
+        let now = boot_ms();
         heard.detector.tick(now);
         now
     }
 
     async fn follow_log(&self) {
-        let (mut events, state, mut tick) = (
-            self.raft.events(),
-            self.raft.state(),
-            tokio::time::interval(TICK),
-        );
+        let mut events = self.raft.events();
+        let state = self.raft.state();
+        let mut tick = tokio::time::interval(TICK);
         let mut changed = state.members();
         loop {
             let read = changed.inspect_err(|e| tracing::error!("the members cannot be read: {e}"));
@@ -240,7 +240,8 @@ mod tests {
         master.cluster.init().await.unwrap();
         let raft = master.cluster.raft().unwrap();
         let admit = |_| {
-            let (peer, addrs) = (PeerId::random(), Vec::new());
+            let peer = PeerId::random();
+            let addrs = Vec::new();
             let member = MemberInfo {
                 peer,
                 storage_id: [1; 16],
@@ -287,10 +288,8 @@ mod tests {
     async fn a_running_member_does_not_stay_lost_in_the_log() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (worker, raft) = (
-            Node::joined(&master, Role::Worker).await,
-            master.cluster.raft().unwrap(),
-        );
+        let worker = Node::joined(&master, Role::Worker).await;
+        let raft = master.cluster.raft().unwrap();
         for node in [&worker, &master].map(|member| member.cluster.link().unwrap().node.unwrap()) {
             raft.propose(vec![Request::once(Command::Lost { node })])
                 .await

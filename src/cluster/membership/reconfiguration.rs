@@ -217,16 +217,14 @@ mod tests {
             None,
             "by a clock that is behind"
         );
-        let (removed, worker) = (
-            Member {
-                state: MemberState::Removed,
-                ..alive.clone()
-            },
-            Member {
-                role: Role::Worker,
-                ..alive
-            },
-        );
+        let removed = Member {
+            state: MemberState::Removed,
+            ..alive.clone()
+        };
+        let worker = Member {
+            role: Role::Worker,
+            ..alive
+        };
         assert_eq!(
             (vote_loss(&removed, true, 0), vote_loss(&worker, true, 0)),
             (Some(VoteLoss::Removed), Some(VoteLoss::Removed))

@@ -176,7 +176,8 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
         key: side.key.to_bytes(),
         timing: link.timing,
     };
-    let (snapshot, to) = (link.repo.dir().join(SNAPSHOT), to.to_owned());
+    let snapshot = link.repo.dir().join(SNAPSHOT);
+    let to = to.to_owned();
     let writing = crate::base::spawn_blocking(move || {
         let mut out = File::options()
             .write(true)
@@ -207,7 +208,8 @@ pub(crate) async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, Clus
         return Err(ClusterError::AlreadyMember { cluster, role });
     }
     // The log of an ended membership, or of an interrupted restoration.
-    let (home, backup) = (repo.clone(), backup.to_owned());
+    let home = repo.clone();
+    let backup = backup.to_owned();
     let reading = crate::base::spawn_blocking(move || {
         home.remove_raft("cluster").map_err(storage)?;
         unpack(&home, &backup)

@@ -201,7 +201,8 @@ impl Relay {
 
 /// Copies bytes in both directions, until a stream ends or the connection is [`IDLE`].
 async fn splice<S: AsyncRead + AsyncWrite + Unpin>(first: S, second: S) -> io::Result<()> {
-    let ((first_in, first_out), (second_in, second_out)) = (first.split(), second.split());
+    let (first_in, first_out) = first.split();
+    let (second_in, second_out) = second.split();
     let passed = AtomicUsize::new(0);
     let idle = async {
         loop {
@@ -245,8 +246,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_ends_when_it_carries_little_more_than_pings() {
         let pipe = || tokio::io::duplex(2 * IDLE.0);
-        let ((one, first), (other, second)) = (pipe(), pipe());
-        let (mut one, mut other) = (one.compat(), other.compat());
+        let (one, first) = pipe();
+        let (other, second) = pipe();
+        let mut one = one.compat();
+        let mut other = other.compat();
         let mut relayed = std::pin::pin!(splice(first.compat(), second.compat()));
         for (bytes, goes_on) in [(IDLE.0, true), (IDLE.0, true), (IDLE.0 - 1, false)] {
             one.write_all(&vec![7; bytes]).await.unwrap();

@@ -44,7 +44,8 @@ fn new_record(
         ..
     }: &Token,
 ) -> Option<TokenRecord> {
-    let (id, created_ms) = (HEX.encode(&id), link.clock.now_ms());
+    let id = HEX.encode(&id);
+    let created_ms = link.clock.now_ms();
     Some(TokenRecord {
         id,
         role,
@@ -76,7 +77,8 @@ pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
 pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
     link.master("revoke join tokens")?;
     let why = "there is no such join token, or it has expired; 'ipfs-kit cluster token list' shows the ids";
-    let (whole, unknown) = (token.parse::<Token>().ok(), || refused(Kind::NotFound, why));
+    let whole = token.parse::<Token>().ok();
+    let unknown = || refused(Kind::NotFound, why);
     let id = whole
         .as_ref()
         .map(|whole| whole.id)

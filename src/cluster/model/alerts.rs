@@ -341,7 +341,8 @@ pub struct Alerts {
 impl Alerts {
     /// Takes the current problems; returns the alerts that open and those that close.
     pub fn update(&mut self, problems: Vec<Alert>, now_ms: u64) -> (Vec<Alert>, Vec<Alert>) {
-        let (mut opened, mut before) = (Vec::new(), std::mem::take(&mut self.open));
+        let mut opened = Vec::new();
+        let mut before = std::mem::take(&mut self.open);
         for mut problem in problems {
             let key = (problem.name.clone(), problem.peer);
             match before.remove(&key) {
@@ -407,10 +408,8 @@ mod tests {
 
     #[test]
     fn a_master_is_unreachable_when_one_member_misses_it_for_long() {
-        let ([master, first, second], mut unreached) = (
-            [(); 3].map(|()| PeerId::random()),
-            UnreachedMasters::default(),
-        );
+        let [master, first, second] = [(); 3].map(|()| PeerId::random());
+        let mut unreached = UnreachedMasters::default();
         assert_eq!(unreached.update(vec![(master, first)], 0), []);
         assert_eq!(unreached.update(vec![(master, second)], UNREACHED_MS), []);
         let both = vec![(master, first), (master, second)];
@@ -428,7 +427,8 @@ mod tests {
     #[test]
     fn alerts_open_once_keep_their_time_and_close() {
         let member = |role, state: &str| {
-            let (peer, addresses) = (PeerId::random(), Vec::new());
+            let peer = PeerId::random();
+            let addresses = Vec::new();
             MemberStatus {
                 peer,
                 node: NodeId(1),

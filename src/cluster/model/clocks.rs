@@ -196,7 +196,8 @@ mod tests {
 
     /// A master whose clock is `own` ahead, among masters whose clocks are `others` ahead.
     fn master(own: i64, others: &[i64]) -> (Clocks, LocalTime) {
-        let (mut clocks, now) = (Clocks::default(), now(0, own));
+        let mut clocks = Clocks::default();
+        let now = now(0, own);
         let peers = peers();
         clocks.watch(true, peers[..others.len()].iter().copied());
         for (peer, ahead) in peers.iter().zip(others) {
@@ -267,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_majority_is_enough_and_old_versions_count_as_answered() {
-        let (mut clocks, peers) = (Clocks::default(), peers());
+        let mut clocks = Clocks::default();
+        let peers = peers();
         clocks.watch(true, peers[..2].iter().copied());
         assert!(!clocks.settled());
         clocks.record_reading(peers[0], None, 0);
@@ -328,7 +330,8 @@ mod tests {
 
     #[test]
     fn members_without_a_log_use_the_masters_clocks() {
-        let (mut clocks, peers) = (Clocks::default(), peers());
+        let mut clocks = Clocks::default();
+        let peers = peers();
         clocks.watch(false, peers[..3].iter().copied());
         for (peer, log_ms) in peers.iter().zip([T + 9, T + 9, T]) {
             clocks.record_reading(

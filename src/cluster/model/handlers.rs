@@ -180,10 +180,8 @@ pub struct Invocation {
 impl Invocation {
     /// Takes it out of a task's parameters, so that the result cannot depend on its form.
     pub fn take(params: &mut Params) -> Self {
-        let (version, own) = (
-            required_version(params).map(str::to_owned),
-            own_needs(params),
-        );
+        let version = required_version(params).map(str::to_owned);
+        let own = own_needs(params);
         let is_bundle = params
             .get(NEEDS)
             .is_some_and(|needs| needs.split_whitespace().any(|need| need == RUNS_BUNDLES));
@@ -217,11 +215,9 @@ mod tests {
 
     #[test]
     fn requests_are_needs_that_the_handler_does_not_see() {
-        let (own, author, version) = (
-            Params::from([(NEEDS.into(), "gpu".into())]),
-            PeerId::random(),
-            digest(b"1"),
-        );
+        let own = Params::from([(NEEDS.into(), "gpu".into())]);
+        let author = PeerId::random();
+        let version = digest(b"1");
         let mut params = own.clone();
         require_version(&mut params, &version);
         run_for_each_file(&mut params, &["a", "b"]);
@@ -236,7 +232,8 @@ mod tests {
                 && fits(&author_feature(author))
                 && !fits(&author_feature(PeerId::random()))
         );
-        let (each, program) = (Some(vec!["a".into(), "b".into()]), Some(cid("program")));
+        let each = Some(vec!["a".into(), "b".into()]);
+        let program = Some(cid("program"));
         assert_eq!(
             Invocation::take(&mut params),
             Invocation {

@@ -71,10 +71,8 @@ mod tests {
 
     #[test]
     fn only_a_masters_unchanged_refusal_verifies() {
-        let (key, cluster) = (
-            Keypair::ed25519_from_bytes([1; 32]).unwrap(),
-            ClusterKey::from_seed([9; 32]),
-        );
+        let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
+        let cluster = ClusterKey::from_seed([9; 32]);
         let [good, of_worker, mut changed] =
             [Role::Master, Role::Worker, Role::Master].map(|role| {
                 let certificate = cluster.certify(

@@ -70,7 +70,8 @@ impl DiskHistory {
 
     /// The change in bytes an hour.
     pub fn per_hour(&self) -> Option<i64> {
-        let ((first, before), (last, after)) = (self.samples.front()?, self.samples.back()?);
+        let (first, before) = self.samples.front()?;
+        let (last, after) = self.samples.back()?;
         let span = last.saturating_sub(*first);
         let change = i128::from(*after) - i128::from(*before);
         (span >= SHORTEST_MS).then(|| (change * 3_600_000 / i128::from(span)) as i64)

@@ -194,8 +194,8 @@ mod tests {
 
     #[test]
     fn a_secret_admits_its_role_and_lesser_ones_between_two_peers() {
-        let (root, [caller, master, third]) =
-            (Secret::new([1; 32]), [(); 3].map(|()| PeerId::random()));
+        let root = Secret::new([1; 32]);
+        let [caller, master, third] = [(); 3].map(|()| PeerId::random());
         for held in Role::ALL.map(|role| root.derive(role).unwrap()) {
             for role in Role::ALL {
                 assert_eq!(

@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn the_proof_is_bound_to_all_it_names() {
         let (key, token, peer) = sample();
-        let (storage, nonce) = ([1; 16], [2; 32]);
+        let storage = [1; 16];
+        let nonce = [2; 32];
         let proof = token.prove(&peer, &storage, &nonce);
         proof
             .verify(&key, &peer, &storage, &nonce, Role::Worker, 9_999)

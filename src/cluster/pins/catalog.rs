@@ -237,7 +237,8 @@ impl PinTracker {
     }
 
     pub(super) async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
-        let (mut status, state) = (self.raft.watch(), self.raft.state());
+        let mut status = self.raft.watch();
+        let state = self.raft.state();
         let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= needed));
         let too_old = |_| {
             refused(

@@ -42,14 +42,13 @@ impl Census {
 
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     let results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
-    let (groups, due_ms) = (
-        short_groups(tracker, None)?,
-        tracker
-            .raft
-            .now_ms()
-            .saturating_sub(GRACE.as_millis() as u64),
-    );
-    let (mut census, mut after) = (Census::default(), None);
+    let groups = short_groups(tracker, None)?;
+    let due_ms = tracker
+        .raft
+        .now_ms()
+        .saturating_sub(GRACE.as_millis() as u64);
+    let mut census = Census::default();
+    let mut after = None;
     let has_spreads = tracker
         .raft
         .state()
@@ -114,7 +113,8 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
 
 /// Runs on every master, and counts while it leads a cluster with pins.
 pub async fn run(tracker: Arc<PinTracker>) {
-    let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
+    let mut groups = tracker.progress.groups();
+    let mut leads = tracker.raft.watch_leads();
     let publish = |census: Census| {
         tracker
             .link

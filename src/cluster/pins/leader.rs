@@ -255,7 +255,8 @@ impl PinTracker {
         now: u64,
     ) -> Result<(Copies, BTreeMap<NodeId, Fitness>), StateError> {
         let state = self.raft.state();
-        let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
+        let (copies, delay_ms) = settings::placement(state)?;
+        let now_ms = self.raft.now_ms();
         let members = state.members()?;
         let of = |member: &Member| {
             if self.members.is_outdated(member.node) {

@@ -59,10 +59,8 @@ async fn by_index(
     query: PinQuery,
     mut page: Page,
 ) -> Result<PinList, ClusterError> {
-    let (state, after) = (
-        tracker.raft.state(),
-        query.after.as_ref().map(|after| after.as_slice()),
-    );
+    let state = tracker.raft.state();
+    let after = query.after.as_ref().map(|after| after.as_slice());
     let limit = page.limit;
     let mut take = |entry: Entry| entry.is_request_in(RequestState::Failed) || page.push(entry);
     let next = state
@@ -199,7 +197,9 @@ pub(super) async fn details(
     if entries.is_empty() {
         entries.push(Entry::plain(&pin));
     }
-    let (mut zones, mut addrs, peers) = (Vec::new(), Vec::new(), tracker.link.net.peers());
+    let mut zones = Vec::new();
+    let mut addrs = Vec::new();
+    let peers = tracker.link.net.peers();
     for copy in &status.replicas {
         zones.push(
             state

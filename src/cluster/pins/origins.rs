@@ -52,7 +52,9 @@ mod tests {
             index,
             time_ms: 0,
         };
-        let (mut origins, first, second) = (Origins::default(), PeerId::random(), PeerId::random());
+        let mut origins = Origins::default();
+        let first = PeerId::random();
+        let second = PeerId::random();
         for (peer, applied) in [(first, 10), (first, 12), (second, 14)] {
             origins.adding(peer, applied);
         }

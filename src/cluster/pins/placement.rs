@@ -91,8 +91,8 @@ pub(super) fn next_holders_by<K: Ord>(
         .collect();
     let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
     let counts = |node: &NodeId| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away);
-    let (counted, target): (Vec<NodeId>, _) =
-        (next.iter().copied().filter(counts).collect(), copies.target);
+    let counted: Vec<NodeId> = next.iter().copied().filter(counts).collect();
+    let target = copies.target;
     let spare = additions(topology, order, &counted, &fit, target);
     let with = |fitness| next.iter().copied().find(|node| is(node, fitness));
     // A failing holder does not stand for its zone.
@@ -264,7 +264,8 @@ mod tests {
     fn copies_are_made_before_others_go() {
         let mut four = members(4);
         let holders = settled(7, Vec::new(), &four, COPIES);
-        let (first, second) = (holders[0], holders[1]);
+        let first = holders[0];
+        let second = holders[1];
         // Silence is no loss while enough are there.
         four.insert(first, Fitness::Away);
         assert_eq!(next_holders(7, &holders, &four, |_| true, COPIES), holders);

@@ -256,7 +256,8 @@ impl Replicas {
             .into_iter()
             .filter_map(|(pin, missing)| Some((*pin, missing.reported_reason()?)))
             .collect();
-        let (rest, mut unlisted) = (MAX_LISTED - failed.len(), BTreeMap::new());
+        let rest = MAX_LISTED - failed.len();
+        let mut unlisted = BTreeMap::new();
         // Not while many are being copied: each group that they complete would cost a log entry.
         for (pin, missing) in cut_off.into_iter().filter(|_| missing.len() <= rest) {
             let version = unlisted.entry(Group::of(pin)).or_default();
@@ -369,7 +370,8 @@ mod tests {
 
     #[test]
     fn failed_copies_are_tried_again_ever_later() {
-        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        let pin = PinId([7; 32]);
+        let mut replicas = Replicas::default();
         replicas.add(pin, root());
         let mut now = 0;
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
@@ -436,7 +438,8 @@ mod tests {
 
     #[test]
     fn a_pin_that_is_removed_and_added_while_it_is_copied_keeps_its_copy() {
-        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        let pin = PinId([7; 32]);
+        let mut replicas = Replicas::default();
         for (again, dropped) in [(false, true), (true, false)] {
             replicas.add(pin, root());
             assert_eq!(replicas.due(0).len(), 1);
@@ -459,7 +462,8 @@ mod tests {
 
     #[test]
     fn a_pin_that_is_added_while_its_copy_is_aborted_is_copied_again_at_once() {
-        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        let pin = PinId([7; 32]);
+        let mut replicas = Replicas::default();
         replicas.add(pin, root());
         replicas.due(0);
         replicas.remove(&pin);

@@ -176,7 +176,8 @@ impl Copies {
 pub async fn run(member: Arc<Replicator>) {
     let replicas = || lock(&member.replicas);
     replicas().orphans = kept_groups(&member).await;
-    let (mut copies, mut probing) = (Copies::default(), FuturesUnordered::new());
+    let mut copies = Copies::default();
+    let mut probing = FuturesUnordered::new();
 
     // Blocks may have been lost while the daemon was stopped.
     let has_copies = !replicas().orphans.is_empty();
@@ -361,14 +362,13 @@ async fn follow(
         replicas.groups.get(&held.group) != Some(&held.version)
             || replicas.orphans.contains(&held.group)
     };
-    let (mut unread, mut at_once) = (
-        held.groups
-            .into_iter()
-            .filter(changed)
-            .collect::<Vec<_>>()
-            .into_iter(),
-        1,
-    );
+    let mut unread = held
+        .groups
+        .into_iter()
+        .filter(changed)
+        .collect::<Vec<_>>()
+        .into_iter();
+    let mut at_once = 1;
     while unread.len() > 0 {
         let began = time::now();
         let reads =
@@ -448,7 +448,8 @@ async fn read_group(
         .copied()
         .collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
-    let (changed, mut removed) = (pins.keys().copied().collect(), Vec::new());
+    let changed = pins.keys().copied().collect();
+    let mut removed = Vec::new();
     if known.len() + new != scanned {
         if since > 0 {
             pins = read_pins(member, of, 0, version).await?.0;
@@ -479,7 +480,9 @@ async fn read_pins(
     since: u64,
     version: u64,
 ) -> Result<(BTreeMap<PinId, Root>, usize), ClusterError> {
-    let (mut pins, mut scanned, mut after) = (BTreeMap::new(), 0, None);
+    let mut pins = BTreeMap::new();
+    let mut scanned = 0;
+    let mut after = None;
     loop {
         let request = RpcRequest::Pins {
             group: Some(group),

@@ -380,11 +380,9 @@ pub async fn replicas(
             ..tracker.progress.groups.borrow().of(node)
         }));
     }
-    let (known, orphans, retries) = (
-        report.groups.clone(),
-        report.orphans.clone(),
-        report.retries,
-    );
+    let known = report.groups.clone();
+    let orphans = report.orphans.clone();
+    let retries = report.retries;
     tracker.progress.note_level(node, level);
     tracker.progress.report(node, report, boot_ms());
     let groups = &tracker.progress.groups;

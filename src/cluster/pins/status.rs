@@ -57,10 +57,8 @@ fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterEr
         let Some(member) = member.filter(|member| member.state != MemberState::Removed) else {
             continue;
         };
-        let (away, report) = (
-            is_away(tracker, &member),
-            tracker.progress.reported(node, boot_ms()),
-        );
+        let away = is_away(tracker, &member);
+        let report = tracker.progress.reported(node, boot_ms());
         out.push(Holder {
             node,
             peer: member.peer,
@@ -282,7 +280,8 @@ pub(super) async fn of_records(
 ) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let has_pools = !tracker.progress.groups.borrow().pools().is_empty();
-    let (mut out, mut groups) = (Vec::new(), BTreeMap::new());
+    let mut out = Vec::new();
+    let mut groups = BTreeMap::new();
     // By holder: where its answers belong, and the questions.
     let mut open: BTreeMap<PeerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
     for (id, pin) in rows {
@@ -452,10 +451,8 @@ pub(super) fn page(
     groups: &[Subgroup],
     after: Option<PinId>,
 ) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
-    let (mut ranges, mut rows) = (
-        Vec::from_iter(groups.iter().map(|group| group.bounds())),
-        Vec::new(),
-    );
+    let mut ranges = Vec::from_iter(groups.iter().map(|group| group.bounds()));
+    let mut rows = Vec::new();
     ranges.sort_unstable();
     for (before, last) in ranges.into_iter().filter(|(_, last)| after < Some(*last)) {
         let from = after.map_or(before, |after| after.max(before));

@@ -65,7 +65,8 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
             .collect::<Result<Vec<_>, _>>()?;
         found |= !moves.is_empty();
         let pins = moves.concat();
-        let (none, command) = (pins.is_empty(), Command::Supersede { pins });
+        let none = pins.is_empty();
+        let command = Command::Supersede { pins };
         // While a master of an older build holds the level back, the old copies stay.
         if none || tracker.raft.state().level().map_err(storage)? < command.level() {
             tokio::task::yield_now().await;
@@ -80,7 +81,8 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
 
 /// Runs on every master, and acts on the leader while there are pools.
 pub async fn run(tracker: Arc<PinTracker>) {
-    let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
+    let mut groups = tracker.progress.groups();
+    let mut leads = tracker.raft.watch_leads();
     loop {
         if groups
             .wait_for(|groups| !groups.pools().is_empty())

@@ -266,7 +266,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        let (synced, next) = (self.synced.clone(), last.map_or(0, |id| id.index + 1));
+        let synced = self.synced.clone();
+        let next = last.map_or(0, |id| id.index + 1);
         let done = move |result: io::Result<()>| {
             synced.send_modify(|synced| match &result {
                 Ok(()) => synced.next = synced.next.max(next),

@@ -180,7 +180,8 @@ async fn run(
         }
         time.clock.settled().await;
         let mut batch = vec![first];
-        let (mut bytes, mut count) = (batch[0].bytes, batch[0].requests.len());
+        let mut bytes = batch[0].bytes;
+        let mut count = batch[0].requests.len();
         let mut admits = batch[0].admits;
         let mut lingers = batch[0].may_linger;
         loop {

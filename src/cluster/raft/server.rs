@@ -89,7 +89,8 @@ impl RaftServer {
         served: Arc<Semaphore>,
     ) {
         // Idle streams of unauthenticated peers must not use up the capacity for masters, least of all for snapshots.
-        let (this, unauthenticated) = (self.clone(), PeerLimits::unauthenticated());
+        let this = self.clone();
+        let unauthenticated = PeerLimits::unauthenticated();
         self.tasks.spawn("raft accept", async move {
             while let Some(stream) = inbound.recv().await {
                 let member = this.state.is_member(&stream.peer);
@@ -97,7 +98,8 @@ impl RaftServer {
                 let Some(permit) = unauthenticated.try_acquire(stream.peer, member) else {
                     continue;
                 };
-                let (server, served) = (this.clone(), served.clone());
+                let server = this.clone();
+                let served = served.clone();
                 this.tasks.spawn("raft stream", async move {
                     let peer = stream.peer;
                     if let Err(why) = server.serve(stream, protocol, permit, served).await {
@@ -201,7 +203,8 @@ impl RaftServer {
         mut writer: WriteHalf<BoxDuplex>,
     ) -> Result<(), String> {
         let requests = stream::once(async { request(first) }).chain(rest(reader));
-        let (stopped, pulse) = (self.tasks.clone(), self.pulse.clone());
+        let stopped = self.tasks.clone();
+        let pulse = self.pulse.clone();
         let requests = requests
             .take_while(|r| std::future::ready(r.is_ok()))
             .filter_map(|r| std::future::ready(r.ok()));

@@ -290,7 +290,8 @@ async fn start_by(
             serving,
         }),
     };
-    let (ending, stopped) = (raft.clone(), tasks.clone());
+    let ending = raft.clone();
+    let stopped = tasks.clone();
     tasks.spawn_graceful("raft end", async move {
         stopped.stopped().await;
         ending.shutdown().await;
@@ -321,7 +322,9 @@ fn check_log_complete(
     machine: &StateMachine,
 ) -> Result<(), ClusterError> {
     let refuse = |reason: String| Err(ClusterError::Identity { node, reason });
-    let (last, applied, purged) = (log.last(), machine.applied(), log.purged());
+    let last = log.last();
+    let applied = machine.applied();
+    let purged = log.purged();
     let covered = machine.snapshot().map_err(failed)?;
     if log.is_pristine() && applied.is_some() {
         return refuse("its log is gone, and with it the votes it gave".into());

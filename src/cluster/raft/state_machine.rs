@@ -263,7 +263,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
                 applied.batch(view)
             };
-            let (kv, large) = (self.kv.clone(), batch.len() > INLINE_ROWS);
+            let kv = self.kv.clone();
+            let large = batch.len() > INLINE_ROWS;
             let commit = move || kv.commit(batch, Durability::Lazy).map_err(io::Error::other);
             events
                 .iter()
@@ -308,7 +309,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMetaOf,
         snapshot: SnapshotFile,
     ) -> io::Result<()> {
-        let (kv, snapshots, covered) = (self.kv.clone(), self.snapshots.clone(), meta.clone());
+        let kv = self.kv.clone();
+        let snapshots = self.snapshots.clone();
+        let covered = meta.clone();
         self.members.prepare(&Event::Reloaded);
         blocking(move || {
             // A received snapshot has been checked before, because an error here stops Raft.

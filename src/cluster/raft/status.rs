@@ -98,10 +98,8 @@ pub(super) fn watch(
     let first = of(node, &metrics.borrow_watched());
     let leader_of = |status: &RaftStatus| status.leader_info.as_ref().map(|info| info.peer);
     let leader = watch::Sender::new(leader_of(&first));
-    let (leads, status) = (
-        watch::Sender::new(first.is_leader),
-        watch::Sender::new(first),
-    );
+    let leads = watch::Sender::new(first.is_leader);
+    let status = watch::Sender::new(first);
     let receivers = (status.subscribe(), leads.subscribe(), leader.subscribe());
     tasks.spawn("raft status", async move {
         let mut membership = Arc::default();
@@ -153,10 +151,8 @@ pub(crate) struct RaftPeer {
 
 /// Whether no change of the Raft membership is in progress.
 pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let (effective, committed) = (
-        &metrics.membership_config,
-        &metrics.committed_membership_config,
-    );
+    let effective = &metrics.membership_config;
+    let committed = &metrics.committed_membership_config;
     effective.membership().get_joint_config().len() == 1 && effective.log_id() == committed.log_id()
 }
 
@@ -166,10 +162,8 @@ pub(crate) fn group(
     metrics: &RaftMetrics<TypeConfig>,
     lately: Duration,
 ) -> RaftGroup {
-    let (effective, committed) = (
-        &metrics.membership_config,
-        &metrics.committed_membership_config,
-    );
+    let effective = &metrics.membership_config;
+    let committed = &metrics.committed_membership_config;
     let membership = effective.membership();
     let acknowledged = |id: &u64| {
         metrics

@@ -47,7 +47,8 @@ impl Raft {
         candidates: &[NodeId],
         limit: Duration,
     ) -> Result<NodeId, ProposeError> {
-        let (before, began) = (self.status(), TypeConfig::now());
+        let before = self.status();
+        let began = TypeConfig::now();
         if !before.is_leader {
             return Err(self.not_leader());
         }

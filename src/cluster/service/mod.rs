@@ -63,11 +63,12 @@ impl Services {
         own: Arc<Link>,
         leader_task: mpsc::Sender<LeaderMsg>,
     ) -> Arc<Self> {
-        let (link, data) = (|| own.clone(), || parts.data.clone());
+        let link = || own.clone();
+        let data = || parts.data.clone();
         let master = own.master.as_ref().map(|master| {
             let raft = || master.raft.clone();
-            let (members, (progress, task_changes, task_ends, alerts)) =
-                (Arc::new(Members::new(link(), raft())), Default::default());
+            let members = Arc::new(Members::new(link(), raft()));
+            let (progress, task_changes, task_ends, alerts) = Default::default();
             let pins = Arc::new(PinTracker {
                 link: link(),
                 raft: raft(),
@@ -179,7 +180,8 @@ pub(crate) async fn start(
     file: MemberFile,
 ) -> Result<Arc<Services>, ClusterError> {
     let tasks = parts.tasks.child();
-    let (me, others) = (parts.net.local_peer(), file.masters.iter().map(|m| m.peer));
+    let me = parts.net.local_peer();
+    let others = file.masters.iter().map(|m| m.peer);
     parts
         .clock
         .begin(file.role == Role::Master, others.filter(|peer| *peer != me));

@@ -178,7 +178,8 @@ fn bytes(name: &str, text: &str) -> Result<u64, String> {
 
 /// Finds a setting of the cluster, or one of its members'.
 pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
-    let (own, of_members) = (own_keys(), data.member_keys().iter());
+    let own = own_keys();
+    let of_members = data.member_keys().iter();
     own.chain(of_members).find(|key| key.name == name).ok_or_else(|| {
         let known: Vec<&str> = own_keys().map(|key| key.name).collect();
         let why = format!(

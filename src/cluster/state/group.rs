@@ -35,10 +35,8 @@ impl Pool {
     /// # Errors
     /// [`ClusterError::Refused`] unless the numbers ascend from 1 to at most [`MAX_COPIES`].
     pub fn new(min: Option<u8>, target: u8, max: Option<u8>) -> Result<Pool, ClusterError> {
-        let (min, max) = (
-            min.unwrap_or(1),
-            max.unwrap_or(target.saturating_add(1).min(MAX_COPIES)),
-        );
+        let min = min.unwrap_or(1);
+        let max = max.unwrap_or(target.saturating_add(1).min(MAX_COPIES));
         if ![1, min, target, max, MAX_COPIES].is_sorted() {
             let message = format!(
                 "a pin cannot have a minimum of {min}, a target of {target} and a maximum of {max} copies; give numbers \

@@ -50,7 +50,8 @@ pub fn begin_epoch(
         assignees: Default::default(),
         events: Vec::new(),
     };
-    let (mut kept, mut removed) = (None, Vec::new());
+    let mut kept = None;
+    let mut removed = Vec::new();
     for Member {
         node,
         peer,
@@ -182,7 +183,8 @@ impl EntryContext<'_, '_> {
             );
             return Reply::refused(Kind::Conflict, why);
         }
-        let (node, index) = (member.node, row.admitted);
+        let node = member.node;
+        let index = row.admitted;
         if info.role == Role::Master && row.addrs != info.addrs {
             row.addrs = info.addrs.clone();
             self.save(row);

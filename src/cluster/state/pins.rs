@@ -143,7 +143,8 @@ impl EntryContext<'_, '_> {
             let old = records
                 .remove(id)
                 .map_or_else(|| get(self.view, PINS, &id.0), Ok)?;
-            let (index, time_ms) = (self.index, self.meta.time_ms);
+            let index = self.index;
+            let time_ms = self.meta.time_ms;
             match (change, old) {
                 (PinChange::Put { cid, holders, .. }, old) => {
                     let holders = self.known_holders(holders)?;

@@ -249,20 +249,19 @@ impl<R: StateRead> StateReader<R> {
         after: Option<(u64, TaskId)>,
         limit: usize,
     ) -> Result<Vec<TaskRecord>, StateError> {
-        let (prefix, mut out) = (state_prefix(state), Vec::new());
+        let prefix = state_prefix(state);
+        let mut out = Vec::new();
         let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| {
             next_key(&state_key(state, accepted, &id))
         });
         loop {
-            let (rows, before) = (
-                self.tables.range(
-                    TASK_STATES,
-                    &from,
-                    Some(&[prefix[0] + 1]),
-                    limit - out.len(),
-                )?,
-                out.len(),
-            );
+            let rows = self.tables.range(
+                TASK_STATES,
+                &from,
+                Some(&[prefix[0] + 1]),
+                limit - out.len(),
+            )?;
+            let before = out.len();
             for (key, _) in &rows {
                 match self.task(&TaskId(id_of(
                     TASK_STATES,
@@ -352,7 +351,10 @@ impl<R: StateRead> StateReader<R> {
         wanted: impl Fn(&PinId) -> bool,
         limit: usize,
     ) -> Result<Vec<Cid>, StateError> {
-        let (mut out, mut prefix, mut pins, mut has_wanted) = (Vec::new(), Vec::new(), 0, false);
+        let mut out = Vec::new();
+        let mut prefix = Vec::new();
+        let mut pins = 0;
+        let mut has_wanted = false;
         walk(&self.tables, PIN_CIDS, &[], |key, _| {
             let (start, id) = key
                 .split_last_chunk()

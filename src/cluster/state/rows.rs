@@ -119,10 +119,8 @@ impl<R: StateRead> StateReader<R> {
         from: &str,
         limit: usize,
     ) -> Result<Vec<Write>, StateError> {
-        let (from, end) = (
-            row_key(from.max(prefix)),
-            [&row_key(prefix)[..], &[u8::MAX]].concat(),
-        );
+        let from = row_key(from.max(prefix));
+        let end = [&row_key(prefix)[..], &[u8::MAX]].concat();
         let rows = if from < end {
             self.tables.range(META, &from, Some(&end), limit)?
         } else {

@@ -228,7 +228,8 @@ impl Document {
             return None;
         }
         self.proposed += 1;
-        let (id, votes) = (self.proposed, BTreeMap::from([(author.node, true)]));
+        let id = self.proposed;
+        let votes = BTreeMap::from([(author.node, true)]);
         self.proposals.push(Proposal {
             id,
             time_ms: author.time_ms,

@@ -384,7 +384,8 @@ impl EntryContext<'_, '_> {
             return self.end(row, TaskState::Failed);
         }
         record.not_before_ms = self.meta.time_ms.saturating_add(wait_ms);
-        let (id, old) = (record.id, record.state);
+        let id = record.id;
+        let old = record.state;
         record.state = TaskState::Pending;
         self.save_task(row, Some(old));
         if let Some((node, fence)) = attempt {

@@ -62,7 +62,9 @@ mod tests {
 
     #[test]
     fn a_burst_is_allowed_and_then_the_rate() {
-        let (mut buckets, a, b) = (Buckets::default(), PeerId::random(), PeerId::random());
+        let mut buckets = Buckets::default();
+        let a = PeerId::random();
+        let b = PeerId::random();
         let taken = (0..10_000).filter(|_| buckets.take(a, 1.0, 0)).count();
         assert_eq!(taken, BURST as usize);
         assert!(buckets.take(b, 1.0, 0), "others are not affected");

@@ -89,7 +89,8 @@ async fn runners(
     };
     let is_none =
         |found: &Result<Vec<_>, _>| !found.as_ref().is_ok_and(|members| !members.is_empty());
-    let (mut found, began) = (announced().await?, time::now());
+    let mut found = announced().await?;
+    let began = time::now();
     if is_none(&found)
         && tokio::time::timeout(ANNOUNCE, is_installed(server, kind)).await == Ok(true)
     {

@@ -103,7 +103,8 @@ fn judge(
     masters_only: bool,
     allow: &mut dyn FnMut(usize) -> bool,
 ) -> Result<Vec<SignedSpec>, MessageVerdict> {
-    let (cluster, now_ms) = (&submitter.link.cluster, submitter.link.log_ms());
+    let cluster = &submitter.link.cluster;
+    let now_ms = submitter.link.log_ms();
     let rejected = |e| {
         tracing::debug!(author = %message.author, via = %message.via, "a task message is refused: {e}");
         MessageVerdict::Rejected

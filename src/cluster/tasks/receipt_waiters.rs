@@ -36,7 +36,8 @@ impl ReceiptWaiters {
 
     /// Stores a verified refusal and wakes the waiters.
     pub(crate) fn note_refusal(&self, refusal: RefusalBody) {
-        let (task, mut refusals) = (refusal.task, lock(&self.refusals));
+        let task = refusal.task;
+        let mut refusals = lock(&self.refusals);
         refusals.push_front(refusal);
         refusals.truncate(MAX_REFUSALS);
         self.changes.wake(&task);

@@ -316,7 +316,8 @@ pub async fn changed(
 
 /// A page of the tasks in one state, in the order of their acceptance.
 pub fn page(server: &TaskServer, state: TaskState, after: Option<(u64, TaskId)>) -> Response {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for record in server
         .raft
         .state()
@@ -420,7 +421,8 @@ pub async fn output(
     let read = if worker == server.link.peer {
         own_output(&*server.data, task, last, offset, wait_ms).await
     } else {
-        let (began, wait) = (time::now(), Duration::from_millis(u64::from(wait_ms)));
+        let began = time::now();
+        let wait = Duration::from_millis(u64::from(wait_ms));
         let request = RpcRequest::Output {
             task,
             fence: Some(last),

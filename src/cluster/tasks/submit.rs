@@ -140,7 +140,8 @@ pub(in crate::cluster) async fn until_accepted(
         }
     };
     let timing_out = async {
-        let (deadline, asking) = (tokio::time::sleep(limit), WAITS_LIMIT.min(limit / 2));
+        let deadline = tokio::time::sleep(limit);
+        let asking = WAITS_LIMIT.min(limit / 2);
         tokio::time::sleep(limit - asking).await;
         let inquiry = async {
             let _permit = author.inquiries.acquire().await;
@@ -213,7 +214,8 @@ pub(in crate::cluster) async fn send(
     signed: SignedSpec,
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
-    let (began, mut refusals) = (time::timer_now(), 0);
+    let began = time::timer_now();
+    let mut refusals = 0;
     loop {
         let called = time::timer_now();
         let error = match offer(author, &signed, limit.saturating_sub(called - began)).await {

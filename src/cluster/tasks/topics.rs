@@ -78,7 +78,8 @@ impl<T: Serialize> Payload<T> {
     /// Encodes `items` into as few payloads as fit the limits; `salt` gives a random number for each.
     pub fn pack(items: Vec<T>, mut salt: impl FnMut() -> u64) -> Vec<Vec<u8>> {
         let mut out = Vec::new();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for item in items {
             let size = cbor::to_vec(&item).len();
             if batch.len() == MAX_ITEMS
@@ -341,14 +342,13 @@ mod tests {
 
     #[test]
     fn a_publisher_vouches_only_for_its_own_items_in_its_own_cluster() {
-        let ((cluster, _, certificate), foreign) = (cluster(), ClusterKey::from_seed([8; 32]).id());
-        let (own, unsigned) = (
-            certificate.peer,
-            SignedSpec {
-                signature: Vec::new(),
-                ..spec(1, 5_000)
-            },
-        );
+        let (cluster, _, certificate) = cluster();
+        let foreign = ClusterKey::from_seed([8; 32]).id();
+        let own = certificate.peer;
+        let unsigned = SignedSpec {
+            signature: Vec::new(),
+            ..spec(1, 5_000)
+        };
         let body = ReceiptBody::Accepted {
             task: TaskId([1; 32]),
             log_index: 4,

@@ -137,7 +137,8 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     until(&second, "three voters", |s| voters(s) == 3).await;
-    let (right, dir) = (third, first.stop().await);
+    let right = third;
+    let dir = first.stop().await;
     second.stop().await;
     let fast = wrong(5 * HOUR, dir).await;
     until(&right, "a leader", |s| s.leader.is_some()).await;
@@ -341,10 +342,8 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
     use crate::cluster::tasks::session::outbox::{Outbox, PendingOutcome};
-    let (master, worker) = (
-        wrong(3 * DAY, new_dir()).await,
-        wrong(3 * DAY, new_dir()).await,
-    );
+    let master = wrong(3 * DAY, new_dir()).await;
+    let worker = wrong(3 * DAY, new_dir()).await;
     master.cluster.init().await.unwrap();
     let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
     let outcome = Outcome::Success {

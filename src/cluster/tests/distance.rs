@@ -40,7 +40,8 @@ async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
             let far = TcpStream::connect(("127.0.0.1", port.unwrap()))
                 .await
                 .unwrap();
-            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            let (near_in, near_out) = near.into_split();
+            let (far_in, far_out) = far.into_split();
             tasks.spawn("there", pass_on(near_in, far_out, link.clone()));
             tasks.spawn("back", pass_on(far_in, near_out, link.clone()));
         }
@@ -72,11 +73,9 @@ async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_on_another_continent_names_the_leader() {
-    let (near, far, link) = (
-        Node::start().await,
-        Node::start().await,
-        watch::Sender::new(Path::default()),
-    );
+    let near = Node::start().await;
+    let far = Node::start().await;
+    let link = watch::Sender::new(Path::default());
     near.cluster.init_with(Timing::WAN).await.unwrap();
     let token = near
         .cluster
@@ -105,11 +104,9 @@ async fn a_master_on_another_continent_names_the_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
-    let (master, worker, link) = (
-        Node::start().await,
-        Node::start().await,
-        watch::Sender::new(Path::default()),
-    );
+    let master = Node::start().await;
+    let worker = Node::start().await;
+    let link = watch::Sender::new(Path::default());
     master.cluster.init().await.unwrap();
     let token = master
         .cluster
@@ -152,7 +149,8 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn large_tasks_are_listed_over_a_slow_link() {
-    let (master, leecher) = (Node::with_kinds(&["noop"]).await, Node::start().await);
+    let master = Node::with_kinds(&["noop"]).await;
+    let leecher = Node::start().await;
     master.cluster.init().await.unwrap();
     let mut submitted = Vec::new();
     for _ in 0..100 {
@@ -203,7 +201,8 @@ async fn large_tasks_are_listed_over_a_slow_link() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
-    let (first, link) = (Node::start().await, watch::Sender::new(Path::default()));
+    let first = Node::start().await;
+    let link = watch::Sender::new(Path::default());
     // No election timeout passes, also on a busy machine.
     first
         .cluster
@@ -247,11 +246,9 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_whose_calls_take_seconds_is_alive() {
-    let (near, far, link) = (
-        Node::start().await,
-        Node::start().await,
-        watch::Sender::new(Path::default()),
-    );
+    let near = Node::start().await;
+    let far = Node::start().await;
+    let link = watch::Sender::new(Path::default());
     near.cluster.init().await.unwrap();
     let token = near
         .cluster

@@ -20,10 +20,8 @@ async fn masters() -> [Node; 3] {
         })
         .await
         .unwrap();
-    let (second, third) = (
-        Node::joined(&first, Role::Master).await,
-        Node::joined(&first, Role::Master).await,
-    );
+    let second = Node::joined(&first, Role::Master).await;
+    let third = Node::joined(&first, Role::Master).await;
     for master in [&first, &second, &third] {
         until(master, "three voters", |status| voters(status) == 3).await;
     }
@@ -68,11 +66,9 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let leecher = member(&masters, Role::Leecher).await;
     let [first, second, third] = &masters;
     let _unanswered = silence(first);
-    let (former, hour, task) = (
-        first.net.local_peer(),
-        Duration::from_secs(3_600),
-        TaskId([1; 32]),
-    );
+    let former = first.net.local_peer();
+    let hour = Duration::from_secs(3_600);
+    let task = TaskId([1; 32]);
     let contexts = [&leecher, third].map(|node| node.cluster.link().unwrap());
     contexts[0].set_leader(Some(former));
     {
@@ -95,10 +91,8 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
             assert_eq!(leader, Some(second.net.local_peer()));
         }
     }
-    let (link, order) = (
-        &contexts[0],
-        [second, third, first].map(|master| master.net.local_peer()),
-    );
+    let link = &contexts[0];
+    let order = [second, third, first].map(|master| master.net.local_peer());
     assert_eq!(link.candidates(None), order);
     *link.former_leader.lock().unwrap() = Some(order[1]);
     assert_eq!(link.candidates(None), [order[0], order[2], order[1]]);
@@ -164,7 +158,8 @@ async fn an_election_changes_the_master_that_is_called_next() {
             .find(|m| m.net.local_peer() == order[n])
             .unwrap()
     });
-    let (mut at_first, mut at_next) = (silence(first), silence(next));
+    let mut at_first = silence(first);
+    let mut at_next = silence(next);
     let electing = async {
         let _unanswered = request_from(&leecher, &mut at_first, "level").await;
         hand_over(first, last).await;
@@ -182,8 +177,10 @@ async fn an_election_changes_the_master_that_is_called_next() {
 async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (link, [first, second, third]) = (leecher.cluster.link().unwrap(), &masters);
-    let (mut at_leader, mut at_third) = (silence(first), silence(third));
+    let link = leecher.cluster.link().unwrap();
+    let [first, second, third] = &masters;
+    let mut at_leader = silence(first);
+    let mut at_third = silence(third);
     // The orders are second, third, first, and then first, second, third.
     for (leader, former, breaks) in [(second, first, false), (first, third, true)] {
         link.set_leader(Some(leader.net.local_peer()));
@@ -211,7 +208,8 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
 async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() {
     let masters = masters().await;
     let [first, second, third] = &masters;
-    let (link, _unanswered) = (third.cluster.link().unwrap(), silence(first));
+    let link = third.cluster.link().unwrap();
+    let _unanswered = silence(first);
     let (answer, ()) = tokio::join!(biased; link.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
     assert!(
         matches!(answer, Err(ClusterError::NoLeader { .. })),
@@ -225,11 +223,10 @@ async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() 
 async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let masters = masters().await;
     let worker = member(&masters, Role::Worker).await;
-    let (link, [first, second, third]) = (worker.cluster.link().unwrap(), &masters);
-    let (mut at_third, cid) = (
-        silence(third),
-        Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap()),
-    );
+    let link = worker.cluster.link().unwrap();
+    let [first, second, third] = &masters;
+    let mut at_third = silence(third);
+    let cid = Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap());
     let change = async |add, pool| match add {
         true => worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap(),
         false => worker.cluster.pin_remove(vec![cid]).await.unwrap(),
@@ -284,13 +281,12 @@ async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower()
 async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_is_overdue() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (link, [first, _, third]) = (leecher.cluster.link().unwrap(), &masters);
+    let link = leecher.cluster.link().unwrap();
+    let [first, _, third] = &masters;
     // The leecher takes the third master for the leader, and nothing is announced any more.
-    let (former, hour, _unanswered) = (
-        third.net.local_peer(),
-        Duration::from_secs(3_600),
-        silence(third),
-    );
+    let former = third.net.local_peer();
+    let hour = Duration::from_secs(3_600);
+    let _unanswered = silence(third);
     let response = tokio::time::timeout(TIMEOUT, link.call(former, RpcRequest::Status, hour)).await;
     let Ok(Ok(RpcResponse::Elsewhere { leader, .. })) = response else {
         panic!("{response:?}")
@@ -304,7 +300,8 @@ async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_
 async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (link, third) = (leecher.cluster.link().unwrap(), &masters[2]);
+    let link = leecher.cluster.link().unwrap();
+    let third = &masters[2];
     let mut calls = silence(third);
     let mut attempt = async || {
         let serving = async {
@@ -389,7 +386,8 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
         masters: Vec::new(),
     };
     for is_down in [true, false] {
-        let (worker, mut open) = (member(&masters, Role::Worker).await, Vec::new());
+        let worker = member(&masters, Role::Worker).await;
+        let mut open = Vec::new();
         let reaching = async {
             loop {
                 let (mut stream, response) = tokio::select! {
@@ -418,7 +416,8 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let link = second.cluster.link().unwrap();
     let signed =
         Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
-    let (side, task) = (link.master.as_ref().unwrap(), signed.spec.id());
+    let side = link.master.as_ref().unwrap();
+    let task = signed.spec.id();
     // The spec is not published again.
     second
         .services()

@@ -202,11 +202,9 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
     let leecher = Node::joined(&master, Role::Leecher).await;
     let link = leecher.cluster.link().unwrap();
     let sign = |life| tasks::submit::sign(&link, "noop", None, BTreeMap::new(), life).unwrap();
-    let (late, known, fresh) = (
-        sign(Duration::from_secs(1)),
-        sign(Duration::from_secs(3)),
-        sign(TIMEOUT),
-    );
+    let late = sign(Duration::from_secs(1));
+    let known = sign(Duration::from_secs(3));
+    let fresh = sign(TIMEOUT);
     // A direct submission has no receipts on the topic.
     let task = master
         .cluster
@@ -275,10 +273,8 @@ async fn forged_and_expired_specs_are_not_forwarded() {
     let master = Node::start().await;
     let cluster = master.cluster.init().await.unwrap().cluster;
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let (near, far) = (
-        &leecher.cluster.inner.parts.metrics,
-        &master.cluster.inner.parts.metrics,
-    );
+    let near = &leecher.cluster.inner.parts.metrics;
+    let far = &master.cluster.inner.parts.metrics;
     let topic = tasks_topic(&cluster);
     let tasks = Tasks::new();
     let (net, keypair) = unauthenticated_peer(&tasks).await;
@@ -395,10 +391,8 @@ async fn forged_and_expired_specs_are_not_forwarded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn specs_of_a_removed_member_are_not_accepted() {
     let master = Node::founder().await;
-    let (removed, leecher) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let removed = Node::joined(&master, Role::Worker).await;
+    let leecher = Node::joined(&master, Role::Leecher).await;
     let signed = tasks::submit::sign(
         &removed.cluster.link().unwrap(),
         "noop",
@@ -437,10 +431,8 @@ async fn specs_of_a_removed_member_are_not_accepted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_check_neither_the_specs_nor_the_receipts_of_other_members() {
     let master = Node::founder().await;
-    let (worker, leecher) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let worker = Node::joined(&master, Role::Worker).await;
+    let leecher = Node::joined(&master, Role::Leecher).await;
     let topic = tasks::topics::submissions_topic(&master.cluster.link().unwrap().cluster);
     poll("the master subscribes", async || {
         leecher.net.gossip().subscribers(&topic).await.pop()

@@ -11,10 +11,8 @@ const ECHO: &str = "/test/echo";
 
 /// A member that accepts no connections.
 async fn hidden(master: &Node, role: Role) -> Node {
-    let (dir, data) = (
-        Arc::new(tempfile::tempdir().unwrap()),
-        CountingDataPlane::default(),
-    );
+    let dir = Arc::new(tempfile::tempdir().unwrap());
+    let data = CountingDataPlane::default();
     Node::start_at(Vec::new(), Clock::default(), dir, data)
         .await
         .join(master, role)
@@ -41,10 +39,8 @@ async fn reach(from: &Node, to: &Node) -> (Multiaddr, Direction) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
     let master = Node::founder().await;
-    let (worker, leecher) = (
-        Node::joined(&master, Role::Worker).await,
-        hidden(&master, Role::Leecher).await,
-    );
+    let worker = Node::joined(&master, Role::Worker).await;
+    let leecher = hidden(&master, Role::Leecher).await;
     let (address, direction) = reach(&worker, &leecher).await;
     assert!(
         crate::net::is_loopback(&address) && direction == Direction::Inbound,
@@ -56,10 +52,8 @@ async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_relays() {
     let master = Node::founder().await;
-    let (worker, leecher) = (
-        hidden(&master, Role::Worker).await,
-        hidden(&master, Role::Leecher).await,
-    );
+    let worker = hidden(&master, Role::Worker).await;
+    let leecher = hidden(&master, Role::Leecher).await;
     let mut inbound = worker.net.streams().accept(&[ECHO], Class::Bulk, 1);
     let (address, _) = reach(&leecher, &worker).await;
     assert_eq!(
@@ -80,7 +74,8 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
         stream
     };
     let receiving = async {
-        let (mut inbound, mut received) = (inbound.recv().await.unwrap(), Vec::new());
+        let mut inbound = inbound.recv().await.unwrap();
+        let mut received = Vec::new();
         inbound.stream.read_to_end(&mut received).await.unwrap();
         (inbound.peer, received)
     };
@@ -101,17 +96,15 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
-    let (master, non_member) = (Node::founder().await, Node::founder().await);
-    let (worker, removed) = (
-        hidden(&master, Role::Worker).await,
-        hidden(&master, Role::Leecher).await,
-    );
-    let (member, former, other) = (
-        worker.cluster.link().unwrap(),
-        removed.cluster.link().unwrap(),
-        non_member.cluster.link(),
-    );
-    let (at, wanted) = (master.net.local_peer(), worker.net.local_peer());
+    let master = Node::founder().await;
+    let non_member = Node::founder().await;
+    let worker = hidden(&master, Role::Worker).await;
+    let removed = hidden(&master, Role::Leecher).await;
+    let member = worker.cluster.link().unwrap();
+    let former = removed.cluster.link().unwrap();
+    let other = non_member.cluster.link();
+    let at = master.net.local_peer();
+    let wanted = worker.net.local_peer();
     non_member
         .net
         .peers()

@@ -158,10 +158,8 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         .streams()
         .accept(&[rpc::PROTOCOL], Class::Control, 64);
     let begin = time::now();
-    let (gone, mut status) = (
-        dead.net.local_peer(),
-        others[0].cluster.raft().unwrap().watch(),
-    );
+    let gone = dead.net.local_peer();
+    let mut status = others[0].cluster.raft().unwrap().watch();
     let elected = async {
         let another = status.wait_for(|now| {
             now.leader_info
@@ -210,11 +208,10 @@ async fn commands_wait_while_the_leader_is_replaced() {
     .await;
     let dying = masters.remove(leader);
     dying.tasks.stop();
-    let (cluster, cid) = (&masters[0].cluster, "bafkqaaa".parse().unwrap());
-    let (setting, resources) = (
-        cluster.set_setting("pins.max_copies", "5"),
-        cluster.resources(),
-    );
+    let cluster = &masters[0].cluster;
+    let cid = "bafkqaaa".parse().unwrap();
+    let setting = cluster.set_setting("pins.max_copies", "5");
+    let resources = cluster.resources();
     tokio::try_join!(
         setting,
         resources,

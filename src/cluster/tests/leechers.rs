@@ -19,7 +19,8 @@ async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterErr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_leecher_becomes_a_worker() {
-    let (master, non_member) = (Node::start().await, Node::start().await);
+    let master = Node::start().await;
+    let non_member = Node::start().await;
     master.cluster.init().await.unwrap();
     let leecher = Node::joined(&master, Role::Leecher).await;
     let name = leecher.net.local_peer().to_string();
@@ -60,10 +61,8 @@ async fn a_running_leecher_becomes_a_worker() {
 async fn a_removed_leecher_is_told_so_and_can_join_again() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
-    let (leecher, other) = (
-        Node::joined(&first, Role::Leecher).await,
-        Node::joined(&first, Role::Leecher).await,
-    );
+    let leecher = Node::joined(&first, Role::Leecher).await;
+    let other = Node::joined(&first, Role::Leecher).await;
     submit(&leecher, Via::Direct, TIMEOUT).await.unwrap();
     let error = first
         .cluster
@@ -103,10 +102,8 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
     let master = Node::founder().await;
-    let (removed, other) = (
-        Node::joined(&master, Role::Leecher).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let removed = Node::joined(&master, Role::Leecher).await;
+    let other = Node::joined(&master, Role::Leecher).await;
     let specs = [&removed, &other].map(|node| {
         let membership = node.cluster.membership().unwrap();
         let spec = model::TaskSpec {
@@ -166,10 +163,8 @@ async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied()
         Node::joined(&master, Role::Master).await,
     ];
     until(&master, "three voters", |status| voters(status) == 3).await;
-    let (link, key) = (
-        master.cluster.link().unwrap(),
-        libp2p::identity::Keypair::generate_ed25519().public(),
-    );
+    let link = master.cluster.link().unwrap();
+    let key = libp2p::identity::Keypair::generate_ed25519().public();
     let side = link.master.as_ref().unwrap();
     master
         .cluster

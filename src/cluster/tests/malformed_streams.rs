@@ -86,10 +86,8 @@ async fn a_malformed_frame_ends_only_its_stream() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_whose_answer_breaks_off_fails_as_offline() {
     let tasks = Tasks::new();
-    let ((caller, _), (master, _)) = (
-        unauthenticated_peer(&tasks).await,
-        unauthenticated_peer(&tasks).await,
-    );
+    let (caller, _) = unauthenticated_peer(&tasks).await;
+    let (master, _) = unauthenticated_peer(&tasks).await;
     let mut inbound = master.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
     caller
         .peers()
@@ -120,11 +118,9 @@ async fn a_call_whose_answer_breaks_off_fails_as_offline() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_from_the_dht() {
-    let (master, first, second) = (
-        Node::start().await,
-        Node::start().await,
-        Node::start().await,
-    );
+    let master = Node::start().await;
+    let first = Node::start().await;
+    let second = Node::start().await;
     master.cluster.init().await.unwrap();
     let token = master
         .cluster

@@ -4,12 +4,11 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_joins_without_an_address_by_way_of_a_peer_that_both_know() {
-    let (master, foreign, between) = (
-        Node::start().await,
-        Node::start().await,
-        Node::start().await,
-    );
-    let (joins, alone) = (Node::start().await, Node::start().await);
+    let master = Node::start().await;
+    let foreign = Node::start().await;
+    let between = Node::start().await;
+    let joins = Node::start().await;
+    let alone = Node::start().await;
     foreign.cluster.init().await.unwrap();
     master.cluster.init().await.unwrap();
     for node in [&master, &foreign, &joins] {

@@ -13,10 +13,8 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
     let node = Node::start().await;
     let mut outbox = Outbox::open(node.repo.state().clone()).unwrap();
     for _ in 0..COUNT {
-        let (task, fence) = (
-            TaskId(crate::base::random::bytes()),
-            Fence { epoch: 1, index: 1 },
-        );
+        let task = TaskId(crate::base::random::bytes());
+        let fence = Fence { epoch: 1, index: 1 };
         let outcome = Outcome::Success {
             result: Some(unavailable(0)),
             bytes: 0,

@@ -12,7 +12,8 @@ use crate::cluster::link::{
 async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let (link, peer) = (leecher.cluster.link().unwrap(), master.net.local_peer());
+    let link = leecher.cluster.link().unwrap();
+    let peer = master.net.local_peer();
     // Without retries, and more than the streams that a leecher may open at once.
     let run = async |_| {
         let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
@@ -88,7 +89,8 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
 async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let (link, peer) = (leecher.cluster.link().unwrap(), master.net.local_peer());
+    let link = leecher.cluster.link().unwrap();
+    let peer = master.net.local_peer();
     let request = RpcRequest::Outcome {
         task: TaskId([1; 32]),
         wait_ms: 5_000,
@@ -167,7 +169,8 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
         );
     }
 
-    let (link, peer) = (leecher.cluster.link().unwrap(), master.net.local_peer());
+    let link = leecher.cluster.link().unwrap();
+    let peer = master.net.local_peer();
     let call = async |spec| {
         link.call(
             peer,

@@ -28,7 +28,8 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     until(&first, "three voters", |s| voters(s) == 3).await;
     let worker = Node::joined(&first, Role::Worker).await;
     let before = noop(&worker).await;
-    let (second, third) = (second.stop().await, third.stop().await);
+    let second = second.stop().await;
+    let third = third.stop().await;
     let dir = first.stop().await;
 
     let survivor = open_repo(&dir).await;
@@ -172,7 +173,8 @@ async fn restored(backup: &std::path::Path) -> Node {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_again() {
-    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    let lost = Node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     lost.cluster.init().await.unwrap();
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
@@ -193,12 +195,11 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_knows() {
-    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    let lost = Node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     lost.cluster.init().await.unwrap();
-    let (worker, backup) = (
-        Node::joined(&lost, Role::Worker).await,
-        folder.path().join("backup"),
-    );
+    let worker = Node::joined(&lost, Role::Worker).await;
+    let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
     let values = worker.cluster.watch_member_values();
     let upload = async |bytes: u64| {
@@ -238,10 +239,8 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         .set_setting("pins.target_copies", "1")
         .await
         .unwrap();
-    let (former, worker) = (
-        Node::joined(&lost, Role::Worker).await,
-        Node::joined(&lost, Role::Worker).await,
-    );
+    let former = Node::joined(&lost, Role::Worker).await;
+    let worker = Node::joined(&lost, Role::Worker).await;
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     lost.cluster.pin_add(pins.clone()).await.unwrap();
     poll("each has a part", async || {
@@ -298,7 +297,8 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_backup_has_all_acknowledged_changes_or_fails() {
-    let (first, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    let first = Node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     first.cluster.init().await.unwrap();
     let task = noop(&first).await;
     let second = Node::joined(&first, Role::Master).await;
@@ -335,7 +335,8 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
-    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    let lost = Node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     lost.cluster.init().await.unwrap();
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
@@ -352,10 +353,8 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     until(&second, "it leads", |status| status.leader.is_some()).await;
 
     // Both restorations have the same epoch, so their members may have the same ids.
-    let (link, own) = (
-        second.cluster.link().unwrap(),
-        worker.cluster.link().unwrap().certificate(),
-    );
+    let link = second.cluster.link().unwrap();
+    let own = worker.cluster.link().unwrap().certificate();
     let colliding = Certificate {
         node: link.node,
         ..own
@@ -372,7 +371,8 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
-    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    let lost = Node::start().await;
+    let folder = tempfile::tempdir().unwrap();
     lost.cluster.init().await.unwrap();
     let backups = ["old", "new"].map(|name| folder.path().join(name));
     lost.cluster.backup(&backups[0]).await.unwrap();
@@ -392,10 +392,8 @@ async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_caller_has_gone() {
     let node = Node::start().await;
-    let (mut founding, state) = (
-        Box::pin(node.cluster.init()),
-        node.repo.dir().join("cluster.redb"),
-    );
+    let mut founding = Box::pin(node.cluster.init());
+    let state = node.repo.dir().join("cluster.redb");
     let ended = std::future::poll_fn(|cx| match founding.as_mut().poll(cx) {
         std::task::Poll::Pending if state.exists() => std::task::Poll::Ready(None),
         polled => polled.map(Some),
@@ -408,7 +406,8 @@ async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_cal
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
-    let (master, other) = (Node::start().await, Node::start().await);
+    let master = Node::start().await;
+    let other = Node::start().await;
     master.cluster.init().await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
     let mut calls = other

@@ -85,9 +85,8 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
         TIMEOUT,
     )
     .unwrap();
-    let (task, calls) = (signed.spec.id(), || {
-        master.cluster.inner.parts.metrics.calls("submit")
-    });
+    let task = signed.spec.id();
+    let calls = || master.cluster.inner.parts.metrics.calls("submit");
     let before = calls();
     let cut = async {
         poll("it was refused", async || {
@@ -164,7 +163,8 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
         Kind::Denied
     );
 
-    let (many, began) = ([(); 64].map(|()| sign(TIMEOUT)), time::now());
+    let many = [(); 64].map(|()| sign(TIMEOUT));
+    let began = time::now();
     publish(many.to_vec()).await.unwrap();
     let late = TaskSpec {
         not_after_ms: author.link.log_ms() - 60_000,

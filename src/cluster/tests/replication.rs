@@ -247,11 +247,10 @@ async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
         .set_setting("pins.repair_delay", "0")
         .await
         .unwrap();
-    let (stays, lost) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Worker).await,
-    );
-    let (pin, peer) = (cid(1), lost.net.local_peer());
+    let stays = Node::joined(&master, Role::Worker).await;
+    let lost = Node::joined(&master, Role::Worker).await;
+    let pin = cid(1);
+    let peer = lost.net.local_peer();
     master.cluster.pin_add(vec![pin]).await.unwrap();
     copied(&master, &[pin], "two copies", |status| {
         status.complete() == 2
@@ -315,7 +314,8 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
 async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
     let master = Node::founder().await;
     master.cluster.retry_pins().await.unwrap();
-    let (link, wait) = (master.cluster.link().unwrap(), Duration::from_secs(20));
+    let link = master.cluster.link().unwrap();
+    let wait = Duration::from_secs(20);
     let groups = master
         .services()
         .pins
@@ -360,7 +360,8 @@ async fn has_alert(node: &Node, name: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_copy_stays_until_another_member_has_one() {
     let master = drained_founder().await;
-    let (first, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
+    let first = Node::joined(&master, Role::Worker).await;
+    let pin = cid(1);
     let name = first.net.local_peer().to_string();
     master.cluster.pin_add(vec![pin]).await.unwrap();
     let second = Node::start().await;
@@ -475,7 +476,8 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
         status.complete() == 1
     })
     .await;
-    let (link, peer) = (master.cluster.link().unwrap(), PeerId::random());
+    let link = master.cluster.link().unwrap();
+    let peer = PeerId::random();
     let member = model::MemberInfo {
         peer,
         storage_id: [1; 16],
@@ -508,7 +510,8 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
-    let (master, pin) = (drained_founder().await, cid(1));
+    let master = drained_founder().await;
+    let pin = cid(1);
     let workers = [
         Node::joined(&master, Role::Worker).await,
         Node::joined(&master, Role::Worker).await,
@@ -728,7 +731,8 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
     let master = drained_founder().await;
-    let (worker, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
+    let worker = Node::joined(&master, Role::Worker).await;
+    let pin = cid(1);
     master.cluster.pin_add(vec![pin]).await.unwrap();
     copied(&master, &[pin], "one copy", |status| {
         status.complete() == 1 && holds(&worker, &pin)
@@ -755,7 +759,8 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let master = drained_founder().await;
-    let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable(0)]);
+    let drained = Node::joined(&master, Role::Worker).await;
+    let pins = [unavailable(0)];
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
     copied(&master, &pins, "it has failed", |status| {
@@ -784,12 +789,11 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
         .set_setting("pins.repair_delay", "0")
         .await
         .unwrap();
-    let (drained, lost) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Worker).await,
-    );
+    let drained = Node::joined(&master, Role::Worker).await;
+    let lost = Node::joined(&master, Role::Worker).await;
     drained.data.broken.store(true, Ordering::SeqCst);
-    let (pins, lost_peer) = ([cid(1)], lost.net.local_peer());
+    let pins = [cid(1)];
+    let lost_peer = lost.net.local_peer();
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     copied(&master, &pins, "one copy", |status| {
         status.complete() == 1 && status.replicas.len() == 2
@@ -805,7 +809,8 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
         node.data.broken.store(true, Ordering::SeqCst);
         node.join(&master, Role::Worker).await
     };
-    let (one, two) = (failing().await, failing().await);
+    let one = failing().await;
+    let two = failing().await;
     master
         .cluster
         .drain(&drained.net.local_peer().to_string(), true)
@@ -866,7 +871,8 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
 /// A master that adds a pin rarely has its content.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_the_pin() {
-    let (master, pin) = (drained_founder().await, cid(1));
+    let master = drained_founder().await;
+    let pin = cid(1);
     let holder = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![pin]).await.unwrap();
     let peer = holder.net.local_peer();

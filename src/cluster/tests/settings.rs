@@ -145,11 +145,9 @@ async fn revoked_tokens_admit_no_more() {
         .token_create(Role::Worker, TIMEOUT)
         .await
         .unwrap();
-    let (kept, worker, late) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::start().await,
-        Node::start().await,
-    );
+    let kept = Node::joined(&master, Role::Worker).await;
+    let worker = Node::start().await;
+    let late = Node::start().await;
     worker
         .cluster
         .join(master.addrs(), &token, Role::Worker)
@@ -266,7 +264,8 @@ async fn a_master_that_has_just_joined_changes_no_guarded_setting_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_has_just_joined_knows_the_pins_and_the_revoked_tokens() {
-    let (first, late) = (Node::start().await, Node::start().await);
+    let first = Node::start().await;
+    let late = Node::start().await;
     first.cluster.init().await.unwrap();
     let pin = crate::base::cid::parse("bafkqaatcga").unwrap();
     first.cluster.pin_add(vec![pin]).await.unwrap();

@@ -242,10 +242,8 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
 async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
     let master = Node::with_kinds(&[]).await;
     master.cluster.init().await.unwrap();
-    let (lost, reader) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let lost = Node::joined(&master, Role::Worker).await;
+    let reader = Node::joined(&master, Role::Leecher).await;
     lost.data.gate.send_replace(false);
     let task = reader
         .cluster

@@ -23,10 +23,8 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn authors_take_turns_and_priority_brings_tasks_forward() {
     let master = Node::founder().await;
-    let (worker, leecher) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let worker = Node::joined(&master, Role::Worker).await;
+    let leecher = Node::joined(&master, Role::Leecher).await;
     until(&master, "the worker is there", |status| {
         status.members.iter().any(|m| m.role == Role::Worker)
     })
@@ -58,10 +56,8 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     let master = Node::founder().await;
-    let (worker, leecher) = (
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Leecher).await,
-    );
+    let worker = Node::joined(&master, Role::Worker).await;
+    let leecher = Node::joined(&master, Role::Leecher).await;
     until(&master, "the worker is there", |status| {
         status.members.iter().any(|m| m.role == Role::Worker)
     })

@@ -87,7 +87,8 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
             &format!("{voters} voters and {learners} learners"),
             async || {
                 let raft = leader().await?;
-                let (status, group) = (raft.status(), raft.group());
+                let status = raft.status();
+                let group = raft.group();
                 let settled = group.committed && !group.joint;
                 (settled && (status.voters.len(), status.learners.len()) == (voters, learners))
                     .then_some((raft, status))
@@ -145,13 +146,12 @@ async fn five_masters_join_at_once_and_one_of_six_stands_by() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_standby_master_takes_the_vote_of_a_dead_one() {
     let first = Node::founder().await;
-    let (second, dead) = (
-        Node::joined(&first, Role::Master).await,
-        Node::joined(&first, Role::Master).await,
-    );
+    let second = Node::joined(&first, Role::Master).await;
+    let dead = Node::joined(&first, Role::Master).await;
     until(&first, "three voters", |status| voters(status) == 3).await;
     let standby = Node::joined(&first, Role::Master).await;
-    let (peer, dead_peer) = (standby.net.local_peer(), dead.net.local_peer());
+    let peer = standby.net.local_peer();
+    let dead_peer = dead.net.local_peer();
     dead.stop().await;
     let mut status = standby.cluster.raft().unwrap().watch();
     let grace = Duration::from_millis(plan::voters::LOST_FOR_GOOD_MS);

@@ -22,7 +22,8 @@ impl Content {
     /// About `bytes` of the coldest blocks that a collection would keep, and their bytes. Nothing is removed.
     pub(crate) async fn cold_blocks(&self, bytes: u64) -> Result<(Vec<Cid>, u64), ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
-        let (content, runtime) = (self.offline(), Handle::current());
+        let content = self.offline();
+        let runtime = Handle::current();
         let (caller, _waiting) = oneshot::channel::<()>();
         let choose = move || {
             let _lock = lock;

@@ -71,7 +71,8 @@ impl Content {
         let content = self.clone();
         channel_stream(QUEUE, move |sender| async move {
             let lock = Arc::clone(&content.collection_lock).lock_owned().await;
-            let (runtime, send_time_left) = (Handle::current(), Cell::new(TOTAL_SEND_TIMEOUT));
+            let runtime = Handle::current();
+            let send_time_left = Cell::new(TOTAL_SEND_TIMEOUT);
             let run = CollectionRun {
                 content: content.offline(),
                 sender,
@@ -91,7 +92,8 @@ impl Content {
         let Some(marker) = self.repo.blocks().marker() else {
             return Ok(());
         };
-        let (source, runtime) = (self.source(root).offline(), Handle::current());
+        let source = self.source(root).offline();
+        let runtime = Handle::current();
         let walk = move || {
             let mut walk = MarkWalk {
                 marker,
@@ -131,7 +133,8 @@ impl Content {
         cids: Vec<Cid>,
     ) -> Result<HashMap<Multihash, String>, ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
-        let (content, runtime) = (self.offline(), Handle::current());
+        let content = self.offline();
+        let runtime = Handle::current();
         // Closed when the caller drops this future.
         let (caller, _waiting) = oneshot::channel::<()>();
         let remove = move || {
@@ -434,7 +437,8 @@ impl CollectionRun {
             Ok(()) => Ok(()),
             Err(TrySendError::Closed(_)) => Err(stream_closed(())),
             Err(TrySendError::Full(item)) => {
-                let (begun, left) = (time::now(), self.send_time_left.get());
+                let begun = time::now();
+                let left = self.send_time_left.get();
                 if left.is_zero() {
                     return Ok(());
                 }

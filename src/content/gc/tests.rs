@@ -132,7 +132,8 @@ async fn work(content: Content, own: Vec<u64>, mut random: Random, steps: u64) {
     let mut states = vec![State::default(); own.len()];
     for _ in 0..steps {
         let at = random.below(own.len() as u64) as usize;
-        let (number, state) = (own[at], &mut states[at]);
+        let number = own[at];
+        let state = &mut states[at];
         let bytes = file(number);
         let options = |pin| AddOptions {
             params: small_chunks(),
@@ -148,10 +149,8 @@ async fn work(content: Content, own: Vec<u64>, mut random: Random, steps: u64) {
             .await
             .unwrap()
             .cid;
-        let (target, name) = (
-            FilesPath::parse(&format!("/{number}")).unwrap(),
-            format!("/{number}"),
-        );
+        let target = FilesPath::parse(&format!("/{number}")).unwrap();
+        let name = format!("/{number}");
         match random.below(8) {
             0 => {
                 content
@@ -243,11 +242,9 @@ async fn concurrent_changes_lose_no_reachable_block() {
             ))
         })
         .collect();
-    let (stop, removed, rounds) = (
-        Arc::new(AtomicBool::new(false)),
-        AtomicU64::new(0),
-        AtomicU64::new(0),
-    );
+    let stop = Arc::new(AtomicBool::new(false));
+    let removed = AtomicU64::new(0);
+    let rounds = AtomicU64::new(0);
     let collecting = async {
         while !stop.load(Ordering::Relaxed) {
             // One collection in four is cancelled.
@@ -307,7 +304,8 @@ async fn garbage_added_again_during_a_collection_is_kept() {
         pin,
         ..AddOptions::default()
     };
-    let (mut both, mut head_start) = (0, 0u64);
+    let mut both = 0;
+    let mut head_start = 0u64;
     for round in 0..60u64 {
         let cid = content
             .add_bytes(bytes.clone(), options(false))

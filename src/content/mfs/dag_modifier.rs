@@ -154,7 +154,8 @@ impl<'a> DagModifier<'a> {
                 .await?;
             if let (Some(leaf), Some(last)) = (made.front(), made.back()) {
                 let last = (rest > 0).then(|| Box::new(*last));
-                let (leaf, count) = (Box::new(*leaf), gap / ZEROS_BYTES);
+                let leaf = Box::new(*leaf);
+                let count = gap / ZEROS_BYTES;
                 self.append(Leaves::Zeros {
                     leaf,
                     count,
@@ -300,7 +301,8 @@ impl<'a> DagModifier<'a> {
             if let Some(bytes) = message.data.as_mut().filter(|_| offset < own) {
                 *bytes = overwrite_bytes(bytes, offset, data);
             }
-            let (mut start, mut offset) = (own, offset.max(own));
+            let mut start = own;
+            let mut offset = offset.max(own);
             for (link, size) in links.iter_mut().zip(&message.blocksizes) {
                 let end = start.saturating_add(*size);
                 if data.is_empty() {
@@ -309,7 +311,9 @@ impl<'a> DagModifier<'a> {
                 if end > offset {
                     let mut below = self.node(&link.cid).await?;
                     if below.size() != *size {
-                        let (cid, declared, actual) = (Box::new(link.cid), *size, below.size());
+                        let cid = Box::new(link.cid);
+                        let declared = *size;
+                        let actual = below.size();
                         return Err(DagError::SizeMismatch {
                             cid,
                             declared,
@@ -395,7 +399,8 @@ impl<'a> DagModifier<'a> {
             }
             Body::Raw(bytes) => {
                 // A raw block cannot grow; it becomes the first leaf.
-                let (size, block) = (bytes.len() as u64, self.root.params.raw_block(bytes)?);
+                let size = bytes.len() as u64;
+                let block = self.root.params.raw_block(bytes)?;
                 let mut inner = Inner::new(&self.params);
                 inner.add(Child {
                     cid: *block.cid(),

@@ -123,7 +123,8 @@ mod tests {
                 "{text}"
             );
         }
-        let (long, deep) = (format!("/{}", "a".repeat(256)), "/a".repeat(300));
+        let long = format!("/{}", "a".repeat(256));
+        let deep = "/a".repeat(300);
         for text in ["", "a", "a/b", "/a\0b", &long, &deep] {
             assert!(FilesPath::parse(text).is_err(), "{text:.20}");
         }

@@ -231,7 +231,8 @@ async fn local_size(source: &BlockSource, root: Cid) -> Result<(bool, u64), Cont
                 };
                 let size = source.blocks.size(&cid).await?.map_or(0, u64::from);
                 if known.len() + open.len() > MAX_VISITED {
-                    let (count, limit) = ((known.len() + open.len()) as u64, MAX_VISITED as u64);
+                    let count = (known.len() + open.len()) as u64;
+                    let limit = MAX_VISITED as u64;
                     return Err(DagError::TooLarge {
                         what: "blocks of a DAG to be counted",
                         count,

@@ -222,9 +222,11 @@ async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
                     },
                 )
                 .await?;
-            let (from, to): (u32, u32) = (from.parse().unwrap(), to.parse().unwrap());
+            let from: u32 = from.parse().unwrap();
+            let to: u32 = to.parse().unwrap();
             for n in from..to {
-                let (at, flush) = (format!("{at}/{n:0250}"), n % 100 == 0 || n + 1 == to);
+                let at = format!("{at}/{n:0250}");
+                let flush = n % 100 == 0 || n + 1 == to;
                 if *change == "fill" {
                     files
                         .cp(
@@ -350,8 +352,10 @@ async fn refused_operations_change_nothing() {
     let files = fixture.files();
     put(&files, "/d/f", "content").await;
     put(&files, "/other", "other").await;
-    let (root, p) = (files.root().unwrap(), path);
-    let (dir, cp) = (DirOptions::default(), CpOptions::default());
+    let root = files.root().unwrap();
+    let p = path;
+    let dir = DirOptions::default();
+    let cp = CpOptions::default();
     let missing = "/ipfs/QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn/nothing";
     let write = |create| WriteOptions {
         create,
@@ -914,7 +918,8 @@ async fn leaves_of(content: &Content, cid: Cid) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_of_any_shape_grows_by_leaves() {
     let fixture = fixture();
-    let (content, files) = (&fixture.content, fixture.files());
+    let content = &fixture.content;
+    let files = fixture.files();
     let leaf = (file_node(content, "abc", &[]).await, 3);
     let inner = (file_node(content, "", &[leaf, leaf]).await, 6);
     // A root with over 174 links grows below its last one.

@@ -40,9 +40,11 @@ impl Content {
             .get(1..)
             .filter(|later| !later.is_empty() && self.exchange.is_some())?
             .to_vec();
-        let (content, budget) = (self.clone(), PrefetchBudget::default());
+        let content = self.clone();
+        let budget = PrefetchBudget::default();
         let fetch = move |root: Cid| {
-            let (content, budget) = (content.clone(), budget.clone());
+            let content = content.clone();
+            let budget = budget.clone();
             async move {
                 match content.repo.blocks().has(&root).await {
                     Ok(false) if whole => drop(content.prefetch(root, &budget).await),
@@ -65,7 +67,8 @@ impl Content {
         root: Cid,
         budget: &PrefetchBudget,
     ) -> Result<(), ContentError> {
-        let (source, mut missing) = (self.source(root), 0u64);
+        let source = self.source(root);
+        let mut missing = 0u64;
         for (cid, bytes) in open(&source.clone().reading(), root, Follow::Links)
             .await?
             .1

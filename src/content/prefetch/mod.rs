@@ -82,8 +82,10 @@ impl BlockPrefetch {
             return;
         };
         self.task.get_or_init(|| {
-            let (source, reader, root, follow) =
-                (source.without_prefetch(), self.reader.clone(), self.root, self.follow);
+            let source = source.without_prefetch();
+            let reader = self.reader.clone();
+            let root = self.root;
+            let follow = self.follow;
             session.spawn("prefetch", async move {
                 if let Err(error) = run(&source, &reader, root, follow).await {
                     tracing::debug!(%root, %error, "the prefetch ends; the reader fetches the rest itself");
@@ -111,10 +113,8 @@ async fn run(
     } else {
         MAX_DEPTH
     };
-    let (mut window, mut coming) = (
-        PrefetchWindow::new(root, levels, time::now()),
-        FuturesUnordered::new(),
-    );
+    let mut window = PrefetchWindow::new(root, levels, time::now());
+    let mut coming = FuturesUnordered::new();
     loop {
         let read = reader.bytes.load(Ordering::Relaxed);
         let PrefetchStep {

@@ -23,12 +23,10 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 async fn online(tasks: &Tasks) -> (Fixture, Net) {
     let options = NetOptions::new(Keypair::generate_ed25519());
-    let (mut fixture, net) = (
-        fixture(),
-        Net::start(options, Arc::new(MemoryDhtStore::default()), tasks)
-            .await
-            .unwrap(),
-    );
+    let mut fixture = fixture();
+    let net = Net::start(options, Arc::new(MemoryDhtStore::default()), tasks)
+        .await
+        .unwrap();
     let repo = fixture.content.repo().clone();
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
     let exchange = Exchange::start(net.clone(), routing, repo.blocks().clone(), tasks);
@@ -94,15 +92,13 @@ fn output<T: std::fmt::Debug + Send + 'static>(
 
 /// Reads `root` from `provider`, which lacks the block `late` until the reader has all of `early`.
 async fn read_around(provider: &(Fixture, Net), read: Read, root: Cid, late: Cid, early: &[Cid]) {
+    let tasks = Tasks::new();
     let (
-        tasks,
-        (
-            Fixture {
-                content: provider, ..
-            },
-            net,
-        ),
-    ) = (Tasks::new(), provider);
+        Fixture {
+            content: provider, ..
+        },
+        net,
+    ) = provider;
     let expected = read(provider.offline(), root).await;
     let block = Block::verify(late, provider.block_get(&late).await.unwrap()).unwrap();
     provider.repo().blocks().remove(vec![late]).await.unwrap();
@@ -161,7 +157,8 @@ async fn readers_of_a_whole_dag_fetch_below_later_links() {
 async fn a_listing_fetches_below_later_shards() {
     let tasks = Tasks::new();
     let provider = online(&tasks).await;
-    let (content, mut shards) = (&provider.0.content, Vec::new());
+    let content = &provider.0.content;
+    let mut shards = Vec::new();
     for cid in tree(content).await {
         if Shard::decode(&cid, &content.block_get(&cid).await.unwrap()).is_ok() {
             shards.push(cid);
@@ -193,10 +190,8 @@ async fn a_listing_fetches_below_later_shards() {
 async fn a_store_at_its_limit_does_not_get_every_block_twice() {
     let tasks = Tasks::new();
     let (provider, net) = online(&tasks).await;
-    let (blocks, reader) = (
-        tree(&provider.content).await,
-        connected_to(&net, &tasks).await,
-    );
+    let blocks = tree(&provider.content).await;
+    let reader = connected_to(&net, &tasks).await;
     reader.content.repo().blocks().set_limit(Some(1), 90);
     let export =
         async |content: &Content| output(content.export(blocks[0], ExportOptions::default())).await;
@@ -223,11 +218,10 @@ async fn a_store_at_its_limit_does_not_get_every_block_twice() {
 async fn a_small_dag_waits_for_the_budget_of_its_missing_part() {
     let tasks = Tasks::new();
     let (provider, net) = online(&tasks).await;
-    let (blocks, reader) = (
-        tree(&provider.content).await,
-        connected_to(&net, &tasks).await,
-    );
-    let (content, budget) = (&reader.content, PrefetchBudget::default());
+    let blocks = tree(&provider.content).await;
+    let reader = connected_to(&net, &tasks).await;
+    let content = &reader.content;
+    let budget = PrefetchBudget::default();
     let mut others = budget.0.acquire_many(BUDGET_BYTES).await.unwrap();
     // Enough for the file `a`, and too little for the folder `b`.
     drop(others.split(100));
@@ -286,10 +280,8 @@ async fn a_dag_beyond_the_budget_is_left_to_its_reader() {
 async fn a_dag_that_understates_its_size_is_left_to_its_reader() {
     let tasks = Tasks::new();
     let (provider, net) = online(&tasks).await;
-    let (blocks, reader) = (
-        tree(&provider.content).await,
-        connected_to(&net, &tasks).await,
-    );
+    let blocks = tree(&provider.content).await;
+    let reader = connected_to(&net, &tasks).await;
     let entry = dag::read::DirEntry {
         name: b"small".into(),
         cid: blocks[0],

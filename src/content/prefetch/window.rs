@@ -99,14 +99,13 @@ impl PrefetchWindow {
             recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(),
             now,
         );
-        let (end, queue) = (
-            read.min(self.passed) + WINDOW_BYTES,
-            LEAST_QUEUE_BYTES.max(self.recent.0 as u64),
-        );
+        let end = read.min(self.passed) + WINDOW_BYTES;
+        let queue = LEAST_QUEUE_BYTES.max(self.recent.0 as u64);
         let has_capacity =
             |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
-        let (mut offset, mut step, mut requested) =
-            (self.passed, PrefetchStep::default(), Vec::new());
+        let mut offset = self.passed;
+        let mut step = PrefetchStep::default();
+        let mut requested = Vec::new();
         for (position, part) in &mut self.parts {
             if !has_capacity(offset, self.requests, self.queued) {
                 break;

@@ -252,7 +252,8 @@ impl ExportWriter {
 
     /// Adds the identity and the named keys of the repo in `repo`; returns the names.
     pub fn keys(&mut self, repo: &Path) -> Result<Vec<String>, ContentError> {
-        let (from, to) = (Keys::of(repo), Keys::at(&self.partial.join(KEYS)));
+        let from = Keys::of(repo);
+        let to = Keys::at(&self.partial.join(KEYS));
         let names = from.names()?;
         for name in &names {
             if let Some(key) = from.encoded(name)? {
@@ -479,13 +480,11 @@ impl ExportFolder {
             let (valid, bad) = crate::base::spawn_blocking(move || verify_all(new))
                 .await
                 .map_err(ContentError::joined)?;
-            let (brought, bytes) = (
-                valid.len(),
-                valid
-                    .iter()
-                    .map(|new| new.block.data().len())
-                    .sum::<usize>(),
-            );
+            let brought = valid.len();
+            let bytes = valid
+                .iter()
+                .map(|new| new.block.data().len())
+                .sum::<usize>();
             blocks.put(valid).await?;
             counts
                 .0
@@ -504,7 +503,9 @@ impl ExportFolder {
         let archive = |reason| left("archive", BLOCKS.into(), reason);
         let mut skipped =
             std::mem::take(&mut *self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner));
-        let (mut unnamed, mut count, mut cut) = (0, 0, false);
+        let mut unnamed = 0;
+        let mut count = 0;
+        let mut cut = false;
         while let Some(some) = sections.next().await {
             match some {
                 Ok((some, bad)) => {
@@ -541,7 +542,8 @@ impl ExportFolder {
 
 /// Verifies sections; returns valid blocks with their links, and the others with the reason.
 fn verify_all(sections: Vec<Section>) -> (Vec<LinkedBlock>, Vec<(Cid, String)>) {
-    let (mut valid, mut bad) = (Vec::with_capacity(sections.len()), Vec::new());
+    let mut valid = Vec::with_capacity(sections.len());
+    let mut bad = Vec::new();
     for section in sections {
         let cid = section.cid;
         match verify_section(section) {

@@ -32,7 +32,8 @@ pub fn moving(data: &[u8]) {
 
 /// A table with any index is accepted or refused without a panic; a flipped bit is always refused.
 fn index(mut input: Input<'_>) {
-    let (at, bit) = (usize::from(input.short()), input.byte() % 8);
+    let at = usize::from(input.short());
+    let bit = input.byte() % 8;
     let mut table = leveldb_checksums::with_index(input.0);
     let _ = leveldb_checksums::check_table(&table);
     // The footer of 48 bytes has no checksum.
@@ -47,7 +48,8 @@ fn index(mut input: Input<'_>) {
 
 /// A log of any records is valid, even truncated; a flipped bit is refused.
 fn log(mut input: Input<'_>) {
-    let (at, bit) = (usize::from(input.short()), input.byte() % 8);
+    let at = usize::from(input.short());
+    let bit = input.byte() % 8;
     // All records fit one log block.
     let mut log: Vec<u8> = input
         .0

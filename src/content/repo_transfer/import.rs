@@ -65,7 +65,8 @@ pub(super) async fn run(
     // Protects imported blocks from garbage collection until their root is recorded.
     let _adding = content.repo().blocks().adding();
     let counts = ImportCounters::default();
-    let (progress, counted) = (sender.clone(), counts.clone());
+    let progress = sender.clone();
+    let counted = counts.clone();
     let importer = Importer {
         content,
         origin,
@@ -170,7 +171,8 @@ impl Importer {
         self.content.repo().blocks().sync().await?;
         // Concurrently, so that they share syncs.
         let added = stream::iter(complete).map(|pin| {
-            let (kept, content) = (kept.clone(), self.content.clone());
+            let kept = kept.clone();
+            let content = self.content.clone();
             async move {
                 match kept.add(&pin.cid, pin.kind, pin.name).await {
                     // Another caller has pinned it recursively meanwhile, which includes this pin.
@@ -219,7 +221,8 @@ impl Importer {
         let (direct, recursive): (Vec<_>, Vec<_>) = pins
             .into_iter()
             .partition(|pin| pin.kind == PinKind::Direct);
-        let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
+        let mut complete = Vec::new();
+        let mut incomplete = Vec::new();
         for pin in direct {
             match self.copy_block(pin.cid).await? {
                 Ok(()) => complete.push(pin),
@@ -248,11 +251,9 @@ impl Importer {
         partial: bool,
     ) -> Result<Result<(), BlockFailure>, ContentError> {
         self.links.follow(roots)?;
-        let (content, origin, counts) = (
-            self.content.clone(),
-            self.origin.clone(),
-            self.counts.clone(),
-        );
+        let content = self.content.clone();
+        let origin = self.origin.clone();
+        let counts = self.counts.clone();
         let mut running = FuturesUnordered::new();
         let visit = |cid, ()| copy_and_link(&content, &*origin, &counts, cid);
         loop {

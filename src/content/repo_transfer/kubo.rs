@@ -141,7 +141,8 @@ impl KuboFolder {
                 .parse()
                 .is_ok_and(|version: u32| VERSIONS.contains(&version))
             {
-                let (least, most) = (VERSIONS.start(), VERSIONS.end());
+                let least = VERSIONS.start();
+                let most = VERSIONS.end();
                 let known = format!(
                     "it is a Kubo repo of version {version:?}, and {least} to {most} are known"
                 );
@@ -188,7 +189,8 @@ impl ImportSource for KuboFolder {
     }
 
     fn block(&self, cid: Cid) -> BoxFuture<'_, Result<SourceBlock, ContentError>> {
-        let (blocks, dir) = (self.blocks.clone(), self.dir.clone());
+        let blocks = self.blocks.clone();
+        let dir = self.dir.clone();
         async move {
             let stored = crate::base::spawn_blocking(move || blocks.read(&cid))
                 .await
@@ -253,7 +255,8 @@ impl KuboKeys {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok((Vec::new(), Vec::new())),
             Err(e) => return Err(ContentError::io(dir, e)),
         };
-        let (mut keys, mut left) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut left = Vec::new();
         for entry in entries {
             let path = entry.map_err(|e| ContentError::io(&dir, e))?.path();
             let file = path

@@ -196,7 +196,8 @@ impl Datastore {
     ) -> Result<(), ContentError> {
         self.on_thread(move |db, original| {
             let broken = |e: rusty_leveldb::Status| Self::damaged(original, e);
-            let (mut recursive, mut direct) = (0u64, 0u64);
+            let mut recursive = 0u64;
+            let mut direct = 0u64;
             let mut rows = db.new_iter().map_err(broken)?;
             for_each_row(&mut rows, PINS, |_, value| {
                 let Some(pin) =
@@ -308,7 +309,8 @@ mod tests {
     async fn damaged_files_never_lose_a_pin_silently() {
         let dir = unpacked();
         assert_eq!(pins(dir.path()).await.unwrap(), 5);
-        let (mut noticed, mut tried) = (0, 0);
+        let mut noticed = 0;
+        let mut tried = 0;
         for entry in fs::read_dir(dir.path().join("kubo/datastore")).unwrap() {
             let path = entry.unwrap().path();
             let bytes = fs::read(&path).unwrap();

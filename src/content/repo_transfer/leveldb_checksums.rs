@@ -28,7 +28,8 @@ pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
         return Err("it does not end like a table".into());
     }
     let mut rest = &footer[..40];
-    let (meta, index) = (read_handle(&mut rest)?, read_handle(&mut rest)?);
+    let meta = read_handle(&mut rest)?;
+    let index = read_handle(&mut rest)?;
     block(table, meta)?;
     let index = block(table, index)?;
     // The index has entries, restart offsets, and the number of restarts.
@@ -42,7 +43,9 @@ pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
     let mut rest = &index[..entries.ok_or("its index is cut off")?];
     let mut end = 0;
     while !rest.is_empty() {
-        let (_shared, own, value) = (varint(&mut rest)?, varint(&mut rest)?, varint(&mut rest)?);
+        let _shared = varint(&mut rest)?;
+        let own = varint(&mut rest)?;
+        let value = varint(&mut rest)?;
         take(&mut rest, own)?;
         let mut value = take(&mut rest, value)?;
         let at = read_handle(&mut value)?;
@@ -63,10 +66,8 @@ pub(super) fn check_log(log: &[u8]) -> Result<(), String> {
         // A rest shorter than a header is padding.
         while let Some((head, body)) = rest.split_first_chunk::<RECORD_HEADER_BYTES>() {
             let [a, b, c, d, low, high, kind] = *head;
-            let (stored, len) = (
-                u32::from_le_bytes([a, b, c, d]),
-                usize::from(u16::from_le_bytes([low, high])),
-            );
+            let stored = u32::from_le_bytes([a, b, c, d]);
+            let len = usize::from(u16::from_le_bytes([low, high]));
             let sum = crc32c::crc32c(&[kind]);
             rest = match body.split_at_checked(len) {
                 Some((data, left)) if masked(crc32c::crc32c_append(sum, data)) == stored => left,
@@ -141,7 +142,8 @@ pub(super) fn with_index(index: &[u8]) -> Vec<u8> {
         out.extend(masked(crc32c::crc32c(&out)).to_le_bytes());
         out
     };
-    let (data, meta) = (seal(b"some rows"), seal(&[0, 0, 0, 0, 1, 0, 0, 0]));
+    let data = seal(b"some rows");
+    let meta = seal(&[0, 0, 0, 0, 1, 0, 0, 0]);
     let mut footer = vec![data.len() as u8, 8, (data.len() + meta.len()) as u8];
     let mut len = index.len();
     while len > 0x7f {

@@ -42,10 +42,8 @@ impl PinSpool {
         line.push(b'\n');
         self.bytes += line.len() as u64;
         if self.bytes > MAX_LIST_BYTES {
-            let (what, reason) = (
-                "the list of pins".into(),
-                format!("it has no end within {MAX_LIST_BYTES} bytes"),
-            );
+            let what = "the list of pins".into();
+            let reason = format!("it has no end within {MAX_LIST_BYTES} bytes");
             return Err(TransferError::Damaged { what, reason }.into());
         }
         self.file.write_all(&line).map_err(write_error)?;

@@ -108,7 +108,8 @@ async fn import(
     origin: Arc<dyn ImportSource>,
     files: FilesImport,
 ) -> Result<(ImportProgress, Vec<String>), ContentError> {
-    let (mut done, mut left) = (None, Vec::new());
+    let mut done = None;
+    let mut left = Vec::new();
     let mut events = to.import_repo(origin, files);
     while let Some(event) = events.try_next().await? {
         match event {
@@ -155,7 +156,8 @@ async fn an_import_copies_everything_and_nothing_twice() {
 #[test]
 fn an_export_replaces_only_an_empty_folder() {
     let dir = tempfile::tempdir().unwrap();
-    let (empty, link) = (dir.path().join("empty"), dir.path().join("link"));
+    let empty = dir.path().join("empty");
+    let link = dir.path().join("link");
     fs::create_dir(&empty).unwrap();
     std::os::unix::fs::symlink(&empty, &link).unwrap();
     // The error comes before the copy, not after.
@@ -330,7 +332,8 @@ struct FaultySource {
 impl FaultySource {
     fn of(from: &Content) -> FaultySource {
         let files = Some(from.files().root().unwrap());
-        let (lies, breaks_after) = (Vec::new(), AtomicUsize::new(usize::MAX));
+        let lies = Vec::new();
+        let breaks_after = AtomicUsize::new(usize::MAX);
         FaultySource {
             from: from.clone(),
             pins: pins(from),
@@ -619,7 +622,10 @@ async fn export_with_removals() -> (u32, usize, u64) {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
     let mut pieces = from.export_repo();
-    let (mut again, mut rows, mut done, mut disturbed) = (0, Vec::new(), None, false);
+    let mut again = 0;
+    let mut rows = Vec::new();
+    let mut done = None;
+    let mut disturbed = false;
     while let Some(piece) = pieces.try_next().await.unwrap() {
         match piece {
             ExportPiece::Pins(some) => {
@@ -659,8 +665,10 @@ async fn a_block_that_is_removed_and_pinned_again_during_an_export_is_in_it() {
     for n in 0..80 {
         put(n, false).await;
     }
-    let (victim, mut pieces, mut count, mut found) =
-        (put(VICTIM, false).await, from.export_repo(), 0, false);
+    let victim = put(VICTIM, false).await;
+    let mut pieces = from.export_repo();
+    let mut count = 0;
+    let mut found = false;
     while let Some(piece) = pieces.try_next().await.unwrap() {
         count += 1;
         match count {
@@ -724,11 +732,9 @@ async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
         from.repo().pins().hold(owner, &cid).await.unwrap();
         cid
     };
-    let (copy, own, _output) = (
-        add("pin:a", false).await,
-        add("pin:b", true).await,
-        add("task:c", false).await,
-    );
+    let copy = add("pin:a", false).await;
+    let own = add("pin:b", true).await;
+    let _output = add("task:c", false).await;
     let out = dir.path().join("export");
     assert_eq!(export(&from, &out).await.pins, 2);
     let to = content(&dir.path().join("to"));

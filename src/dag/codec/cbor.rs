@@ -221,7 +221,8 @@ impl<'a> Reader<'a> {
     /// The next item's major type and argument, which must have the shortest form.
     fn head(&mut self) -> Result<(u8, u8, u64), DagError> {
         let first = self.take(1)?[0];
-        let (major, info) = (first >> 5, first & 0x1f);
+        let major = first >> 5;
+        let info = first & 0x1f;
         let argument = match info {
             0..=23 => u64::from(info),
             24..=27 => {
@@ -275,7 +276,9 @@ impl<'a> Reader<'a> {
             }
             (_, 27) => self.float(f64::from_bits(argument))?,
             _ => {
-                return Err(self.err("a value that is neither false, true, null nor a 64-bit float"));
+                return Err(
+                    self.err("a value that is neither false, true, null nor a 64-bit float")
+                );
             }
         };
         Ok(Item::Value(value))
@@ -311,7 +314,8 @@ impl<'a> Reader<'a> {
 
 /// Converts a 16-bit float (IEEE 754).
 fn half(bits: u16) -> f64 {
-    let (exponent, mantissa) = (i32::from(bits >> 10 & 0x1f), f64::from(bits & 0x3ff));
+    let exponent = i32::from(bits >> 10 & 0x1f);
+    let mantissa = f64::from(bits & 0x3ff);
     let size = match exponent {
         0 => mantissa * 2f64.powi(-24),
         31 if mantissa == 0.0 => f64::INFINITY,

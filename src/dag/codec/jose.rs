@@ -135,7 +135,8 @@ pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
     {
         return Err(malformed("\"link\" is not the CID in \"payload\""));
     }
-    let (schema, mut entries) = (Schema::of(value), entries_of(value)?.clone());
+    let schema = Schema::of(value);
+    let mut entries = entries_of(value)?.clone();
     entries.retain(|(key, _)| key != "link");
     schema.unflatten(&mut entries);
     cbor::encode(

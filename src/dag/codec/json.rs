@@ -52,7 +52,8 @@ impl Writer {
             return err("nested too deeply");
         }
         if self.out.len() > MAX_OUTPUT_BYTES {
-            let (count, limit) = (self.out.len() as u64, MAX_OUTPUT_BYTES as u64);
+            let count = self.out.len() as u64;
+            let limit = MAX_OUTPUT_BYTES as u64;
             return Err(DagError::TooLarge {
                 what: "bytes of a value as JSON",
                 count,

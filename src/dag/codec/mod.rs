@@ -108,7 +108,8 @@ pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
 /// Decodes a value without trailing bytes.
 pub fn decode(codec: Codec, bytes: &[u8]) -> Result<Ipld, DagError> {
     if bytes.len() > MAX_INPUT_BYTES {
-        let (count, limit) = (bytes.len() as u64, MAX_INPUT_BYTES as u64);
+        let count = bytes.len() as u64;
+        let limit = MAX_INPUT_BYTES as u64;
         return Err(DagError::TooLarge {
             what: "bytes of a value",
             count,

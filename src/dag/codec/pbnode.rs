@@ -37,7 +37,8 @@ struct Link<'a> {
 }
 
 pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
-    let (mut links, mut data) = (None, None);
+    let mut links = None;
+    let mut data = None;
     for (key, value) in fields(value)? {
         match (key.as_str(), value) {
             ("Links", Ipld::List(items)) if links.is_none() => {
@@ -73,7 +74,9 @@ pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
 }
 
 fn link(value: &Ipld) -> Result<Link<'_>, DagError> {
-    let (mut cid, mut name, mut tsize) = (None, None, None);
+    let mut cid = None;
+    let mut name = None;
+    let mut tsize = None;
     for (key, value) in fields(value)? {
         match (key.as_str(), value) {
             ("Hash", Ipld::Link(hash)) if cid.is_none() => cid = Some(&**hash),

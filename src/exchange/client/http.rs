@@ -70,7 +70,8 @@ impl BitswapClient {
             let Some((&missing, want)) = stuck.and_then(|cid| self.wants.get_key_value(cid)) else {
                 continue;
             };
-            let (http, waited) = (&mut session.http, now.saturating_duration_since(want.since));
+            let http = &mut session.http;
+            let waited = now.saturating_duration_since(want.since);
             let all_refused = want.sent_to.iter().all(|peer| want.refused.contains(peer));
             let may_look_up =
                 routers && !http.is_looking_up && http.next_lookup.is_none_or(|at| at <= now);
@@ -234,11 +235,10 @@ mod tests {
 
     #[test]
     fn http_services_learn_only_of_blocks_that_no_peer_offers() {
-        let (mut client, start) = (BitswapClient::new(Default::default()), time::now());
-        let (peer, source) = (
-            PeerId::random(),
-            Endpoint::gateway("https://a.example").unwrap().id(),
-        );
+        let mut client = BitswapClient::new(Default::default());
+        let start = time::now();
+        let peer = PeerId::random();
+        let source = Endpoint::gateway("https://a.example").unwrap().id();
         [peer, source]
             .into_iter()
             .for_each(|id| client.connected(id, 0.5, true, start));

@@ -434,7 +434,8 @@ impl BitswapClient {
             want.have.push(peer_id);
             want.refused.retain(|p| *p != peer_id);
             want.skipped.retain(|p| *p != peer_id);
-            let (sessions, requests) = (want.sessions.clone(), want.requests.clone());
+            let sessions = want.sessions.clone();
+            let requests = want.requests.clone();
             for id in sessions {
                 if let Some(session) = self.sessions.get_mut(&id) {
                     session.add_partner(peer_id);

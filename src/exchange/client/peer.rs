@@ -207,7 +207,8 @@ impl PeerState {
         let Some(pace) = self.pace() else {
             return Vec::new();
         };
-        let (mut ahead, coming) = (0, self.arrivals.length());
+        let mut ahead = 0;
+        let coming = self.arrivals.length();
         let mut out = Vec::new();
         for cid in self.oldest_requests(usize::MAX) {
             let bytes = self.requests.get(&cid).map_or(0, |ask| ask.bytes);
@@ -648,11 +649,9 @@ mod tests {
 
     #[test]
     fn the_answer_to_an_earlier_want_is_no_measure_of_latency() {
-        let (limits, now, age) = (
-            ClientLimits::default(),
-            time::now(),
-            Duration::from_millis(1),
-        );
+        let limits = ClientLimits::default();
+        let now = time::now();
+        let age = Duration::from_millis(1);
         // Small blocks are sent instead of a HAVE.
         for (kind, promised) in [
             (WantKind::Have, false),

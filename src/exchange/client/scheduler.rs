@@ -474,7 +474,8 @@ impl BitswapClient {
         };
         let refused = std::mem::take(&mut want.refused);
         want.refused_before |= !refused.is_empty();
-        let (peers, actions) = (&mut self.peers, &mut self.actions);
+        let peers = &mut self.peers;
+        let actions = &mut self.actions;
         want.sent_to.retain(|id| {
             let Some(peer) = peers.get_mut(id) else {
                 return false;

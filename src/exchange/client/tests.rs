@@ -213,7 +213,8 @@ impl Sim {
                 let begins = node.busy_until.max(self.now);
                 node.busy_until = begins + took;
                 if self.parts {
-                    let (message, pieces) = (self.seq, (took.as_millis() as u32 / 200).max(1));
+                    let message = self.seq;
+                    let pieces = (took.as_millis() as u32 / 200).max(1);
                     for piece in 0..=pieces {
                         let at = delay + (begins - self.now) + took * piece / pieces;
                         let received = size / pieces as usize * piece as usize;
@@ -295,8 +296,10 @@ impl Sim {
                 }
             }
             Event::Part(n, message, received) => {
-                let (id, now) = (self.nodes[n].id, self.now);
-                let (client, whole) = (&mut self.client, received == size);
+                let id = self.nodes[n].id;
+                let now = self.now;
+                let client = &mut self.client;
+                let whole = received == size;
                 let number = *self
                     .coming
                     .entry(message)
@@ -429,10 +432,8 @@ fn a_stalling_provider_delays_no_fetch_and_ranks_last_in_the_next() {
         sim.run(ms(3000));
         assert_eq!(sim.from(1), 100, "{behavior:?}");
         sim.client.close(session);
-        let (bad, good) = (
-            sim.reputation.score(&sim.nodes[0].id, sim.wall()).value,
-            sim.reputation.score(&sim.nodes[1].id, sim.wall()).value,
-        );
+        let bad = sim.reputation.score(&sim.nodes[0].id, sim.wall()).value;
+        let good = sim.reputation.score(&sim.nodes[1].id, sim.wall()).value;
         assert!(bad < 0.42 && good > 0.5, "{behavior:?}: {bad} {good}");
 
         // After a restart only the reputation is left.
@@ -515,7 +516,8 @@ fn a_disconnected_peers_blocks_go_to_others() {
 #[test]
 fn sessions_share_wants_and_cancel_only_their_own() {
     let mut sim = Sim::new(&[Behavior::Honest], 10);
-    let (a, b) = (sim.client.open(cid(0)), sim.client.open(cid(1)));
+    let a = sim.client.open(cid(0));
+    let b = sim.client.open(cid(1));
     sim.client.provider(a, sim.nodes[0].id, sim.now);
     sim.want_all(a, 0..5);
     sim.want_all(b, 0..5);
@@ -530,7 +532,8 @@ fn sessions_share_wants_and_cancel_only_their_own() {
 #[test]
 fn late_blocks_are_not_charged_and_unrequested_ones_are() {
     let mut sim = Sim::new(&[Behavior::Honest, Behavior::Honest], 10);
-    let (peer, other) = (sim.nodes[0].id, sim.nodes[1].id);
+    let peer = sim.nodes[0].id;
+    let other = sim.nodes[1].id;
     let session = sim.client.open(cid(0));
     sim.client.provider(session, peer, sim.now);
     sim.want_all(session, 0..1);
@@ -633,7 +636,8 @@ fn a_session_that_waits_for_its_turn_at_a_provider_needs_no_search_yet() {
         session
     };
     let sessions: Vec<_> = (0..200).map(&mut open).collect();
-    let (first, last) = (sessions[0], sessions[199]);
+    let first = sessions[0];
+    let last = sessions[199];
     assert!(
         sim.client.may_deliver(last),
         "it is behind the provider's window"

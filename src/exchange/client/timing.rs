@@ -30,7 +30,8 @@ impl BitswapClient {
                 let step = step.map(|step| {
                     p.silent_since(step, pending, &limits) + p.late_after(step, &limits)
                 });
-                let (age, queue) = (p.too_old_at(&limits), p.hedge_queue_at());
+                let age = p.too_old_at(&limits);
+                let queue = p.hedge_queue_at();
                 step.into_iter().chain(age).chain(queue).min()
             });
         let peers = peers.min();

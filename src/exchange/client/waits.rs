@@ -74,7 +74,8 @@ impl BitswapClient {
     /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
     /// answered a request. Peers that have refused or skipped requests do not count, since they may never send it.
     pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {
-        let (session, want) = (self.sessions.get(&id)?, self.wants.get(cid)?);
+        let session = self.sessions.get(&id)?;
+        let want = self.wants.get(cid)?;
         let full = session
             .partners
             .iter()

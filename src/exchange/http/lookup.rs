@@ -18,8 +18,10 @@ const WANTED_EVERY: Duration = Duration::from_millis(250);
 pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let _disclosed = inner.disclose(session, &cid);
     let mut records = inner.http.routing.providers_at_routers(&cid);
-    let (mut waiting, mut dials) = (Vec::<PeerRecord>::new(), FuturesUnordered::new());
-    let (mut is_open, mut dialled) = (true, HashSet::new());
+    let mut waiting = Vec::<PeerRecord>::new();
+    let mut dials = FuturesUnordered::new();
+    let mut is_open = true;
+    let mut dialled = HashSet::new();
     let mut look = tokio::time::interval(WANTED_EVERY);
     while is_open || !dials.is_empty() {
         tokio::select! {

@@ -82,7 +82,8 @@ impl Inner {
     /// Turns to the routers and the gateways for sessions whose blocks no peer offers.
     pub(super) fn fall_back(self: &Arc<Self>) {
         let options = self.http.routing.options();
-        let (routers, gateways) = (!options.routers.is_empty(), !options.gateways.is_empty());
+        let routers = !options.routers.is_empty();
+        let gateways = !options.gateways.is_empty();
         if !routers && !gateways {
             return;
         }
@@ -122,8 +123,10 @@ impl Inner {
     }
 
     fn add_source(self: &Arc<Self>, session: SessionId, endpoint: &Endpoint, is_gateway: bool) {
-        let (id, mut active) = (endpoint.id(), self.http.active());
-        let (is_new, (score, usable)) = (!active.contains_key(&id), self.rating(&id));
+        let id = endpoint.id();
+        let mut active = self.http.active();
+        let is_new = !active.contains_key(&id);
+        let (score, usable) = self.rating(&id);
         let is_full = is_new && !is_gateway && active.len() >= MAX_SOURCES;
         if is_full || !self.fetching().client.add_source(session, id, is_gateway) {
             return;
@@ -151,7 +154,8 @@ impl Inner {
 
     /// Removes a source that no session uses; false if one does.
     fn retire_source(&self, id: PeerId) -> bool {
-        let (mut active, mut fetching) = (self.http.active(), self.fetching());
+        let mut active = self.http.active();
+        let mut fetching = self.fetching();
         let is_unused = !fetching.client.uses_source(id) && fetching.client.is_idle(&id);
         if is_unused {
             active.remove(&id);

@@ -84,9 +84,11 @@ pub(super) async fn download(
     else {
         return Ok(Answer::DontHave);
     };
-    let (id, mismatch) = (source.id(), cause_of_mismatch(&response));
+    let id = source.id();
+    let mismatch = cause_of_mismatch(&response);
     let data = read(inner, id, response.into_body()).await?;
-    let (arrival, at) = (ReceiveGuard::begin(inner, id, data.len()), time::now());
+    let arrival = ReceiveGuard::begin(inner, id, data.len());
+    let at = time::now();
     arrival.progress(data.len(), at);
     let hashed = spawn_blocking(move || Block::verify(cid, data).ok().map(Hashed::of)).await;
     let hashed = hashed.map_err(|_| Failure::CUT_OFF)?.ok_or(mismatch)?;
@@ -120,12 +122,11 @@ async fn read(inner: &Arc<Inner>, id: PeerId, body: Body) -> Result<Vec<u8>, Fai
     if length > Some(MAX_BLOCK_BYTES) {
         return Err(Failure::TOO_LONG);
     }
-    let (mut pieces, mut data) = (
-        body.into_data_stream(),
-        Vec::with_capacity(length.unwrap_or(0)),
-    );
-    let (mut rate, mut left, mut arrival) =
-        (inner.net.streams().download_rate(id), BLOCK_TIMEOUT, None);
+    let mut pieces = body.into_data_stream();
+    let mut data = Vec::with_capacity(length.unwrap_or(0));
+    let mut rate = inner.net.streams().download_rate(id);
+    let mut left = BLOCK_TIMEOUT;
+    let mut arrival = None;
     loop {
         let began = time::now();
         let piece = match timeout(STEADY, pieces.next()).await {

@@ -32,7 +32,8 @@ const IDLE: Duration = Duration::from_secs(10);
 const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
 
 pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
-    let (id, url) = (source.endpoint.id(), &source.endpoint);
+    let id = source.endpoint.id();
+    let url = &source.endpoint;
     let mut pace = Pace::default();
     while let Err(failure) = serve(&inner, &source, &mut pace).await {
         match failure {
@@ -59,8 +60,10 @@ pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
 
 /// Runs requests until the source fails or is retired.
 async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(), Failure> {
-    let (id, endpoint) = (source.endpoint.id(), &source.endpoint);
-    let (mut probes, mut downloads) = (Requests::default(), Requests::default());
+    let id = source.endpoint.id();
+    let endpoint = &source.endpoint;
+    let mut probes = Requests::default();
+    let mut downloads = Requests::default();
     loop {
         let entries = inner.with_client(|client, _| client.drain(&id, usize::MAX));
         for entry in entries.into_iter().flat_map(|(entries, _)| entries) {

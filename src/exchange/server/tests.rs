@@ -222,7 +222,8 @@ fn wantlists_are_capped_also_full_ones() {
 #[test]
 fn a_greedy_peer_does_not_starve_a_modest_one() {
     let mut s = server();
-    let (greedy, modest) = (PeerId::random(), PeerId::random());
+    let greedy = PeerId::random();
+    let modest = PeerId::random();
     s.wants(
         greedy,
         Version::V1_2,

@@ -5,19 +5,18 @@ use crate::{deny::DenyList, routing::http::HttpOptions};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn denied_blocks_are_neither_served_nor_fetched() {
-    let (folder, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
+    let folder = tempfile::tempdir().unwrap();
+    let tasks = Tasks::new();
     let lists = DenyList::watch(vec![folder.path().into()], &tasks)
         .await
         .unwrap();
-    let (strict, other) = (
-        Node::with(
-            net(&tasks).await,
-            HttpOptions::default(),
-            lists.clone(),
-            tasks,
-        ),
-        Node::new().await,
+    let strict = Node::with(
+        net(&tasks).await,
+        HttpOptions::default(),
+        lists.clone(),
+        tasks,
     );
+    let other = Node::new().await;
     let all = blocks(3, 100);
     let [allowed, held, foreign] = cids(&all)[..] else {
         unreachable!()

@@ -20,10 +20,12 @@ fn length(bytes: usize) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eight_peers_with_stalled_messages_do_not_block_a_fetch() {
-    let (node, honest) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let honest = Node::new().await;
     let want = blocks(8, 1_000_000);
     honest.hold(&want).await;
-    let (mut peers, mut silent) = (Vec::new(), Vec::new());
+    let mut peers = Vec::new();
+    let mut silent = Vec::new();
     for _ in 0..8 {
         let peer = Raw::new(PROTOCOLS).await;
         meet(&node.net, &peer.net).await;
@@ -85,7 +87,8 @@ async fn a_block_stored_under_another_cid_is_delivered() {
 /// A link of 400 kB/s: the message arrives in pieces. Another, faster peer has the block too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_block_with_slow_progress_is_not_requested_from_others() {
-    let (node, other) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let other = Node::new().await;
     let mut slow = Raw::new(PROTOCOLS).await;
     let block = blocks(1, 1_200_000).remove(0);
     meet(&node.net, &slow.net).await;

@@ -34,10 +34,8 @@ impl Node {
     pub(super) fn with(net: Net, options: HttpOptions, deny: DenyList, tasks: Tasks) -> Node {
         let dir = tempfile::tempdir().unwrap();
         let repo = Repo::open(dir.path(), StoreOptions::default()).unwrap();
-        let (blocks, routing) = (
-            repo.blocks().clone(),
-            Routing::start(net.clone(), repo.soft().clone(), &tasks),
-        );
+        let blocks = repo.blocks().clone();
+        let routing = Routing::start(net.clone(), repo.soft().clone(), &tasks);
         let http = HttpRouting::new(net.clone(), routing.clone(), options).unwrap();
         let exchange = Exchange::start_with(
             net.clone(),
@@ -58,7 +56,8 @@ impl Node {
     }
 
     async fn using(options: HttpOptions, connectivity: Connectivity) -> Node {
-        let (tasks, store) = (Tasks::new(), Arc::new(MemoryDhtStore::default()));
+        let tasks = Tasks::new();
+        let store = Arc::new(MemoryDhtStore::default());
         let net = Net::start_with(
             NetOptions::new(Keypair::generate_ed25519()),
             connectivity,
@@ -104,10 +103,8 @@ async fn serve<F>(tls: Option<Tls>, respond: impl Fn(Request) -> F + Send + Sync
 where
     F: Future<Output = Response> + Send + 'static,
 {
-    let (listener, requests) = (
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        Arc::new(AtomicUsize::new(0)),
-    );
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let requests = Arc::new(AtomicUsize::new(0));
     let mock = Mock {
         port: listener.local_addr().unwrap().port(),
         requests: requests.clone(),
@@ -163,7 +160,8 @@ async fn late_gateway(
 ) -> Mock {
     let respond = holding(blocks);
     serve(None, move |request| {
-        let (response, may_answer) = (respond(&request), may_answer.clone());
+        let response = respond(&request);
+        let may_answer = may_answer.clone();
         async move {
             eventually(may_answer).await;
             response
@@ -207,15 +205,14 @@ fn closed_port() -> (TcpSocket, u16) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_good_gateway_delivers_beside_dead_ones_and_one_that_sends_wrong_bytes() {
     let want = blocks(200, 20_000);
-    let ((_socket, dead), silent) = (closed_port(), serve(None, |_| pending()).await);
+    let (_socket, dead) = closed_port();
+    let silent = serve(None, |_| pending()).await;
     let wrong = serve(None, |_| async { raw("other bytes") }).await;
     let (open, is_open) = tokio::sync::watch::channel(false);
     let good = late_gateway(&want, move || *is_open.borrow()).await;
     let node = Node::with_gateways(&[dead, silent.port, wrong.port, good.port]).await;
-    let (score, session) = (
-        |port| node.routing.score(&url(port).id()),
-        node.exchange.session(want[0].cid()),
-    );
+    let score = |port| node.routing.score(&url(port).id());
+    let session = node.exchange.session(want[0].cid());
     tokio::join!(fetch_all(&session, &want), async {
         eventually(|| score(wrong.port).banned_until_ms.is_some()).await;
         open.send_replace(true);
@@ -235,18 +232,18 @@ async fn a_good_gateway_delivers_beside_dead_ones_and_one_that_sends_wrong_bytes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_gateway_takes_over_from_one_that_stops_inside_a_block() {
-    let (want, sent) = (blocks(60, 20_000), Arc::new(AtomicUsize::new(0)));
-    let (respond, counted) = (holding(&want), sent.clone());
+    let want = blocks(60, 20_000);
+    let sent = Arc::new(AtomicUsize::new(0));
+    let respond = holding(&want);
+    let counted = sent.clone();
     let stopping = serve(None, move |request| {
         let stops = request.method() == Method::GET && counted.fetch_add(1, Relaxed) >= 20;
         let half =
             Body::from_stream(stream::iter([io::Result::Ok("half")]).chain(stream::pending()));
         std::future::ready(if stops { raw(half) } else { respond(&request) })
     });
-    let (stopping, second) = (
-        stopping.await,
-        late_gateway(&want, move || sent.load(Relaxed) > 20).await,
-    );
+    let stopping = stopping.await;
+    let second = late_gateway(&want, move || sent.load(Relaxed) > 20).await;
     let node = Node::with_gateways(&[stopping.port, second.port]).await;
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     assert_eq!(
@@ -296,8 +293,10 @@ async fn failures_are_named_and_lead_to_no_ban() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_busy_gateway_is_asked_again_when_it_says() {
-    let (want, began) = (blocks(1, 100), crate::base::time::now());
-    let (respond, seen) = (holding(&want), AtomicUsize::new(0));
+    let want = blocks(1, 100);
+    let began = crate::base::time::now();
+    let respond = holding(&want);
+    let seen = AtomicUsize::new(0);
     let busy = serve(None, move |request| {
         let is_first = seen.fetch_add(1, Relaxed) == 0;
         std::future::ready(if is_first {
@@ -313,10 +312,13 @@ async fn a_busy_gateway_is_asked_again_when_it_says() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
-    let (holder, want) = (Node::new().await, blocks(5, 100));
+    let holder = Node::new().await;
+    let want = blocks(5, 100);
     holder.hold(&want).await;
-    let (peer, addrs) = (holder.net.local_peer(), holder.net.peers().listen_addrs());
-    let ((_socket, dead), silent) = (closed_port(), serve(None, |_| pending()).await);
+    let peer = holder.net.local_peer();
+    let addrs = holder.net.peers().listen_addrs();
+    let (_socket, dead) = closed_port();
+    let silent = serve(None, |_| pending()).await;
     let former = vec![format!("/ip4/127.0.0.1/tcp/{dead}").parse().unwrap()];
     for provided_at in [addrs.clone(), Vec::new(), former] {
         let mut routers = [dead, silent.port]
@@ -338,7 +340,8 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_download_keeps_to_the_rate_limit() {
-    let (want, began) = (blocks(10, 100_000), crate::base::time::now());
+    let want = blocks(10, 100_000);
+    let began = crate::base::time::now();
     let node = Node::with_gateways(&[gateway(None, &want).await.port]).await;
     node.net.streams().set_rates(crate::net::RateLimits {
         download: 300_000,
@@ -350,11 +353,9 @@ async fn a_download_keeps_to_the_rate_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
-    let (want, file, tasks) = (
-        blocks(3, 100),
-        tempfile::NamedTempFile::new().unwrap(),
-        Tasks::new(),
-    );
+    let want = blocks(3, 100);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let tasks = Tasks::new();
     let port = gateway(Some(certificate(file.path())), &want).await.port;
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.announce = vec![
@@ -389,7 +390,8 @@ fn certificate(file: &Path) -> Tls {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_is_asked_over_tls_if_its_address_passes_the_filter_after_dns() {
-    let (want, file) = (blocks(40, 20_000), tempfile::NamedTempFile::new().unwrap());
+    let want = blocks(40, 20_000);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let provider = gateway(Some(certificate(file.path())), &want).await;
     let address = format!("/dns4/localhost/tcp/{}/tls/http", provider.port)
         .parse()

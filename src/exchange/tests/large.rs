@@ -15,7 +15,8 @@ fn message(cid: &Cid, data: &[u8]) -> Vec<Bytes> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocks_of_two_to_four_mebibytes_are_fetched() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let want = [blocks(3, 3 << 20), blocks(1, MAX_BLOCK_BYTES)].concat();
     a.hold(&want).await;
     meet(&b.net, &a.net).await;

@@ -11,7 +11,8 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn blocks_that_wait_for_their_turn_do_not_time_out_and_missing_ones_do() {
-    let (holder, node) = (Node::new().await, Node::new().await);
+    let holder = Node::new().await;
+    let node = Node::new().await;
     // Twice what the limit lets through in one timeout.
     let mut want = blocks(66, 250_000);
     holder.net.streams().set_rates(RateLimits {
@@ -40,7 +41,8 @@ async fn blocks_that_wait_for_their_turn_do_not_time_out_and_missing_ones_do() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chunks_of_a_file_are_expected_to_be_as_large_as_its_root_says() {
-    let (holder, node) = (Node::new().await, Node::new().await);
+    let holder = Node::new().await;
+    let node = Node::new().await;
     meet(&node.net, &holder.net).await;
     // The size of a folder's entry includes its children.
     for (name, is_large) in [("", true), ("entry", false)] {

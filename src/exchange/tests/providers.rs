@@ -45,7 +45,9 @@ async fn fetch(providers: &[(PeerId, Vec<Multiaddr>)], want: &[Block]) -> Durati
 #[ignore = "slow; .ci/run slow runs it"]
 async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     let want = blocks(300, 100_000);
-    let (mut good, mut nodes, tasks) = (Vec::new(), Vec::new(), Tasks::new());
+    let mut good = Vec::new();
+    let mut nodes = Vec::new();
+    let tasks = Tasks::new();
     let provider = |net: &Net| {
         (
             net.local_peer(),
@@ -64,7 +66,8 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
             PeerId::random(),
             vec![format!("/ip4/127.0.0.1/tcp/{}", n + 1).parse().unwrap()],
         ));
-        let (silent, liar) = (Raw::new(PROTOCOLS).await, Raw::new(PROTOCOLS).await);
+        let silent = Raw::new(PROTOCOLS).await;
+        let liar = Raw::new(PROTOCOLS).await;
         all.extend([provider(&silent.net), provider(&liar.net)]);
         tasks.spawn("liar", lie(liar, n % 2 == 0));
         // It reads, and never answers.
@@ -74,7 +77,8 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
         });
     }
     all.extend(good.iter().cloned());
-    let (alone, among) = (fetch(&good, &want).await, fetch(&all, &want).await);
+    let alone = fetch(&good, &want).await;
+    let among = fetch(&all, &want).await;
     tasks.stop();
     println!("{alone:?} from good ones alone, {among:?} among bad ones");
     // Twice the time is the goal, measured apart; on a busy machine a test needs a margin.
@@ -86,7 +90,8 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_that_several_searches_find_counts_once() {
-    let (empty, node) = (Node::new().await, Node::new().await);
+    let empty = Node::new().await;
+    let node = Node::new().await;
     meet(&node.net, &empty.net).await;
     let cid = *blocks(1, 100)[0].cid();
     node.routing.hint(&cid, empty.net.local_peer(), Vec::new());
@@ -106,11 +111,9 @@ async fn a_provider_that_several_searches_find_counts_once() {
 /// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_returns_before_its_former_connection_ends_gets_its_blocks() {
-    let (holder, key, want) = (
-        Node::new().await,
-        Keypair::generate_ed25519(),
-        blocks(2, 100),
-    );
+    let holder = Node::new().await;
+    let key = Keypair::generate_ed25519();
+    let want = blocks(2, 100);
     holder.hold(&want).await;
     let mut runs = Vec::new();
     for block in want.chunks(1) {

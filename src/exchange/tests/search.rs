@@ -51,7 +51,9 @@ async fn a_provider_search_ends_with_the_last_want() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_hinted_peer_is_asked_while_it_delivers() {
-    let (holder, other, node) = (Node::new().await, Node::new().await, Node::new().await);
+    let holder = Node::new().await;
+    let other = Node::new().await;
+    let node = Node::new().await;
     let want = blocks(1, 10_000);
     holder.hold(&want).await;
     meet(&node.net, &holder.net).await;
@@ -78,11 +80,9 @@ async fn only_the_hinted_peer_is_asked_while_it_delivers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_dht_is_searched_when_the_hinted_peer_refuses_or_is_silent() {
-    let (holder, router, silent) = (
-        Node::new().await,
-        Node::new().await,
-        Raw::new(PROTOCOLS).await,
-    );
+    let holder = Node::new().await;
+    let router = Node::new().await;
+    let silent = Raw::new(PROTOCOLS).await;
     let want = blocks(1, 10_000);
     holder.hold(&want).await;
     meet(&holder.net, &router.net).await;
@@ -104,13 +104,11 @@ async fn the_dht_is_searched_when_the_hinted_peer_refuses_or_is_silent() {
 
 /// A node that no lookup meets.
 async fn dht_client() -> Node {
-    let (tasks, options) = (
-        Tasks::new(),
-        NetOptions {
-            kad_server: false,
-            ..NetOptions::new(Keypair::generate_ed25519())
-        },
-    );
+    let tasks = Tasks::new();
+    let options = NetOptions {
+        kad_server: false,
+        ..NetOptions::new(Keypair::generate_ed25519())
+    };
     Node::on(
         Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
             .await
@@ -121,7 +119,8 @@ async fn dht_client() -> Node {
 
 /// A peer in the list of a DHT message that has this tag.
 fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
-    let (mut encoded, mut field) = (Vec::new(), Vec::new());
+    let mut encoded = Vec::new();
+    let mut field = Vec::new();
     prost::encoding::bytes::encode(1, &peer.to_bytes(), &mut encoded);
     addrs
         .iter()
@@ -133,14 +132,13 @@ fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
 /// Fetches a block by a DHT server that names departed providers, and then the holder. `FIND_NODE` has the holder's
 /// current address; its record has `recorded`, if given.
 async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Option<&[Multiaddr]>) {
-    let (holder, server, node, want) = (
-        dht_client().await,
-        dht_client().await,
-        dht_client().await,
-        blocks(1, 100),
-    );
+    let holder = dht_client().await;
+    let server = dht_client().await;
+    let node = dht_client().await;
+    let want = blocks(1, 100);
     holder.hold(&want).await;
-    let (id, current) = (holder.net.local_peer(), holder.net.peers().listen_addrs());
+    let id = holder.net.local_peer();
+    let current = holder.net.peers().listen_addrs();
     let mut providers: Vec<_> = (0..departed)
         .flat_map(|_| named(9, PeerId::random(), their_addrs))
         .collect();

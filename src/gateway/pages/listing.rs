@@ -50,7 +50,8 @@ pub fn listing(
     } else {
         folder.trim_end_matches('/')
     };
-    let (name, is_whole) = (links.path.segments.last(), is_first && next.is_none());
+    let name = links.path.segments.last();
+    let is_whole = is_first && next.is_none();
     let pager = html! {
         @if !is_first { a.button href=(folder) { "First page" } }
         @if let Some(last) = &next {

@@ -59,7 +59,8 @@ pub fn car(
     block: &Bytes,
     options: CarOptions,
 ) -> Result<Pieces> {
-    let (cid, mut path) = (trail.cid, trail.proof.clone());
+    let cid = trail.cid;
+    let mut path = trail.proof.clone();
     let walk = match options.scope {
         Scope::Block => Walk::None,
         Scope::Entity(bytes) => match NodeKind::of(&cid, block)?.0 {

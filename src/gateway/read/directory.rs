@@ -116,7 +116,8 @@ pub async fn page(
             return Ok(entries);
         }
     }
-    let (mut walk, mut entries) = (ShardWalk::new(cid, after), Vec::new());
+    let mut walk = ShardWalk::new(cid, after);
+    let mut entries = Vec::new();
     while entries.len() < limit
         && let Some(item) = walk.next(reader).await?
     {

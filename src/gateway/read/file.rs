@@ -108,7 +108,8 @@ impl FileWalk {
             .into());
         }
         // No sum overflows: the sizes in a node add up to the one in its parent.
-        let (mut offset, mut children) = (place.offset + node.data.len() as u64, Vec::new());
+        let mut offset = place.offset + node.data.len() as u64;
+        let mut children = Vec::new();
         for (cid, size) in node.children {
             if !self.overlap(offset, size).is_empty() {
                 let place = Place {

@@ -186,7 +186,8 @@ fn check_limit(what: &'static str, count: usize, limit: usize) -> Result<()> {
 /// Joins the small pieces that are ready, so that small blocks do not cost a write each.
 fn join_small(pieces: Pieces) -> Pieces {
     let joined = stream::unfold(pieces.fuse(), |mut pieces| async move {
-        let (mut small, mut next) = (BytesMut::new(), Some(pieces.next().await?));
+        let mut small = BytesMut::new();
+        let mut next = Some(pieces.next().await?);
         while let Some(Ok(piece)) = &next
             && small.len() + piece.len() < PIECE_BYTES
         {

@@ -49,7 +49,8 @@ impl NodeKind {
         let Some(node) = node else {
             return Ok((NodeKind::Other, Attributes::default()));
         };
-        let (attributes, data) = (node.attributes(), node.data.unwrap_or_default());
+        let attributes = node.attributes();
+        let data = node.data.unwrap_or_default();
         let kind = match node.kind {
             DataType::File | DataType::Raw => NodeKind::File {
                 size: node
@@ -93,7 +94,8 @@ impl Reader {
             proof: Vec::new(),
         };
         loop {
-            let (cid, left) = (trail.cid, &names[trail.parents.len()..]);
+            let cid = trail.cid;
+            let left = &names[trail.parents.len()..];
             // A rule for a path holds wherever its root is linked, and may allow one entry of a denied folder.
             self.gateway.check_path(&cid, left)?;
             let Some(name) = left.first() else {

@@ -78,11 +78,10 @@ impl Reply<'_> {
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
-        let (root, wanted) = (found.trail.cid, &self.wanted);
-        let (name, renamed) = (
-            name.map(String::from_utf8_lossy),
-            wanted.filename.as_deref(),
-        );
+        let root = found.trail.cid;
+        let wanted = &self.wanted;
+        let name = name.map(String::from_utf8_lossy);
+        let renamed = wanted.filename.as_deref();
         let format = wanted
             .format
             .filter(|_| !wanted.is_negotiated)
@@ -136,10 +135,8 @@ impl Reply<'_> {
 
     /// The type of a file by its first block, which is not fetched for a later range.
     async fn sniff(&self, root: Cid, ranges: &[Range<u64>]) -> Result<&'static str> {
-        let (mut reader, is_later) = (
-            self.reader.clone(),
-            ranges.first().is_some_and(|range| range.start > 0),
-        );
+        let mut reader = self.reader.clone();
+        let is_later = ranges.first().is_some_and(|range| range.start > 0);
         if is_later {
             reader.blocks = reader.gateway.stored.block_reader(root);
         }

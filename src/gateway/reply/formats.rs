@@ -31,7 +31,8 @@ impl Reply<'_> {
     /// A block or an archive.
     pub(super) async fn download(&self, format: Format) -> Result<Response> {
         let trail = self.resolve(&self.path.segments).await?;
-        let (cid, car) = (trail.cid, self.wanted.car);
+        let cid = trail.cid;
+        let car = self.wanted.car;
         let mut head = self.format_head(&trail, format);
         match format {
             Format::Car => {
@@ -139,7 +140,8 @@ impl Reply<'_> {
             } else {
                 ""
             };
-            let (path, query) = (self.links().own(), self.url.query);
+            let path = self.links().own();
+            let query = self.url.query;
             let separator = if query.is_empty() { "" } else { "&" };
             let location = format!(
                 "{path}?format={}{duplicates}{separator}{query}",

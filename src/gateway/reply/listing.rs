@@ -23,7 +23,8 @@ const LEAF_BYTES: u32 = 16 * 1024;
 
 impl Reply<'_> {
     pub(super) async fn listing(&self, directory: &Found) -> Result<Response> {
-        let (cid, after) = (directory.trail.cid, self.wanted.after.as_deref());
+        let cid = directory.trail.cid;
+        let after = self.wanted.after.as_deref();
         let reader = self.page_reader(&directory.trail).await?;
         let mut entries = read::page(&reader, cid, after, PAGE_ENTRIES + 1).await?;
         let next = (entries.len() > PAGE_ENTRIES).then(|| entries[PAGE_ENTRIES - 1].name.clone());

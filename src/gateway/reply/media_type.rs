@@ -27,10 +27,8 @@ pub fn by_name(name: &str) -> Option<&'static str> {
 
 /// The type of a file that begins with `start`.
 pub fn sniff(start: &[u8]) -> &'static str {
-    let (is_cut, start) = (
-        start.len() >= SNIFF_BYTES,
-        &start[..start.len().min(SNIFF_BYTES)],
-    );
+    let is_cut = start.len() >= SNIFF_BYTES;
+    let start = &start[..start.len().min(SNIFF_BYTES)];
     let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
     let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31);
     let is_utf8 = std::str::from_utf8(start)

@@ -260,7 +260,9 @@ impl Reply<'_> {
 
     /// The headers that all representations have. `tag` makes the entity tag of the CID at the end of the path.
     fn head(&self, trail: &Trail, tag: impl FnOnce(&str) -> String) -> Head {
-        let (cid, rest, root) = (trail.cid.to_string(), self.path.rest(), &self.path.root);
+        let cid = trail.cid.to_string();
+        let rest = self.path.rest();
+        let root = &self.path.root;
         let mut head = Head::cached(&tag(&cid), self.freshness);
         let parents = trail.parents.iter().skip(self.base.segments.len());
         head.set(

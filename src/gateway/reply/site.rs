@@ -51,10 +51,8 @@ impl Reply<'_> {
                 "redirects file size cannot exceed {MAX_BYTES} bytes"
             )));
         }
-        let (mut pieces, mut text) = (
-            file_bytes(self.reader.clone(), file.trail.cid, 0..size),
-            Vec::new(),
-        );
+        let mut pieces = file_bytes(self.reader.clone(), file.trail.cid, 0..size);
+        let mut text = Vec::new();
         while let Some(piece) = pieces.try_next().await? {
             text.extend_from_slice(&piece);
         }

@@ -84,10 +84,8 @@ impl EntityBytes {
 
     fn parse(text: &str) -> Option<Self> {
         let (from, to) = text.split_once(':')?;
-        let (from, to) = (
-            from.parse().ok()?,
-            if to == "*" { -1 } else { to.parse().ok()? },
-        );
+        let from = from.parse().ok()?;
+        let to = if to == "*" { -1 } else { to.parse().ok()? };
         (from <= to || (from < 0) != (to < 0)).then_some(EntityBytes { from, to })
     }
 
@@ -180,7 +178,8 @@ fn decode_filename(name: &str) -> String {
 
 /// The item of `Accept` with the highest weight among those of a known format, or of `only` that one.
 fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
-    let (mut best, mut best_weight) = (None, 0.0);
+    let mut best = None;
+    let mut best_weight = 0.0;
     for item in accept.split(',') {
         let format = Format::ALL
             .into_iter()

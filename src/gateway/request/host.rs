@@ -181,8 +181,10 @@ impl Url<'_> {
     }
 
     fn redirect_to_subdomain(self, path: &ContentPath, gateway: &str) -> Result<Route> {
-        let (scheme, rest) = (if self.https { "https" } else { "http" }, path.rest());
-        let (label, namespace) = (label_of(&path.root)?, path.root.namespace());
+        let scheme = if self.https { "https" } else { "http" };
+        let rest = path.rest();
+        let label = label_of(&path.root)?;
+        let namespace = path.root.namespace();
         let location = format!(
             "{scheme}://{label}.{namespace}.{gateway}/{}",
             rest.trim_start_matches('/')

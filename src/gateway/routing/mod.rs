@@ -146,7 +146,8 @@ fn http_date(later: Duration) -> String {
 }
 
 fn cache_headers(fresh: Duration, stale: Duration) -> [(HeaderName, String); 2] {
-    let (fresh, stale) = (fresh.as_secs(), stale.as_secs());
+    let fresh = fresh.as_secs();
+    let stale = stale.as_secs();
     let control =
         format!("public, max-age={fresh}, stale-while-revalidate={stale}, stale-if-error={stale}");
     [

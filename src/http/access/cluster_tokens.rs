@@ -72,7 +72,8 @@ impl ClusterTokens {
         is_required: bool,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let (scopes, created_ms) = ([Scope::Admin].into(), time::unix_ms());
+        let scopes = [Scope::Admin].into();
+        let created_ms = time::unix_ms();
         let grant = Grant {
             name: FIRST.into(),
             scopes,
@@ -198,7 +199,8 @@ impl ClusterTokens {
     }
 
     async fn follow(self: Arc<Self>, is_required: bool) {
-        let (mut role, mut progress) = (self.cluster.watch_role(), Progress::default());
+        let mut role = self.cluster.watch_role();
+        let mut progress = Progress::default();
         role.mark_changed();
         loop {
             let is_due = async {

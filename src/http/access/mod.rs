@@ -215,7 +215,8 @@ impl Access {
         {
             request.extensions_mut().insert(tokens.clone());
         }
-        let (headers, from) = (request.headers(), remote(&request));
+        let headers = request.headers();
+        let from = remote(&request);
         let caller = self.authenticate(headers, from).await;
         if route.is_audited && caller.is_ok() {
             self.audit.catch_up().await;

@@ -30,7 +30,8 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_then_the_rate() {
-        let (mut limiter, rate) = (RateLimiter::default(), NonZeroU32::new(10).unwrap());
+        let mut limiter = RateLimiter::default();
+        let rate = NonZeroU32::new(10).unwrap();
         let mut admitted = |ms| {
             (0..100)
                 .filter(|_| limiter.admit(rate, Duration::from_millis(ms)))

@@ -262,10 +262,8 @@ impl Tokens {
     /// through one holds for the others.
     pub fn of(repo: &Path) -> Tokens {
         static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
-        let (path, mut open) = (
-            repo.join(FILE),
-            OPEN.lock().unwrap_or_else(PoisonError::into_inner),
-        );
+        let path = repo.join(FILE);
+        let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(store) = open
             .iter()
             .filter_map(Weak::upgrade)
@@ -329,7 +327,8 @@ impl Tokens {
 
     /// Creates a token that is neither stored nor listed.
     pub fn temporary(&self, name: String, scopes: &[Scope]) -> TemporaryToken {
-        let (secret, scopes) = (new_secret(), scopes.iter().copied().collect());
+        let secret = new_secret();
+        let scopes = scopes.iter().copied().collect();
         let token = Token::new(
             Grant {
                 name,

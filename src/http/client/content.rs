@@ -195,7 +195,8 @@ impl Client {
         } else {
             paths.chunks(1).collect()
         };
-        let (mut out, mut before) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut before = 0;
         for paths in groups {
             let added = self
                 .add_form(paths, options, None, |bytes| progress(before + bytes))
@@ -235,7 +236,8 @@ impl Client {
 
     /// The total bytes of the files to add; `None` when unknown, as for standard input.
     pub async fn add_total(&self, paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
-        let (paths, options) = (paths.to_vec(), options.clone());
+        let paths = paths.to_vec();
+        let options = options.clone();
         crate::base::spawn_blocking(move || upload::total(&paths, &options))
             .await
             .ok()?

@@ -58,7 +58,9 @@ impl Client {
         let (pieces, queue) = mpsc::channel(QUEUED_PIECES);
         let (count, mut counted) = watch::channel(0u64);
         let failure: Arc<Mutex<Option<ClientError>>> = Arc::default();
-        let (mark, slot, paths) = (boundary.clone(), failure.clone(), paths.to_vec());
+        let mark = boundary.clone();
+        let slot = failure.clone();
+        let paths = paths.to_vec();
         // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is dropped.
         crate::base::spawn_blocking(move || match read(&paths, &mark, &pieces, &count) {
             Ok(()) | Err(ReadError::Cancelled) => {}
@@ -159,7 +161,8 @@ mod tests {
 
     /// Answers one request at its end, and returns when the client has closed the connection.
     fn answer(api: &TcpListener) {
-        let (mut stream, mut request) = (api.accept().unwrap().0, Vec::new());
+        let mut stream = api.accept().unwrap().0;
+        let mut request = Vec::new();
         while !request.ends_with(b"\r\n0\r\n\r\n") {
             let mut piece = [0; 65_536];
             let count = stream.read(&mut piece).unwrap();
@@ -183,7 +186,8 @@ mod tests {
         for round in 0..40 {
             let api = TcpListener::bind("127.0.0.1:0").unwrap();
             let client = Client::connect(&api.local_addr().unwrap().to_string()).unwrap();
-            let (mut server, mut last) = (Some(std::thread::spawn(move || answer(&api))), 0);
+            let mut server = Some(std::thread::spawn(move || answer(&api)));
+            let mut last = 0;
             let progress = |done| {
                 last = done;
                 // The response comes while a slow terminal takes the line.

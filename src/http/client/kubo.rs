@@ -118,7 +118,8 @@ impl KuboApi {
         } else {
             MAX_ERROR_BYTES
         };
-        let (status, mut body) = (response.status(), response.into_body());
+        let status = response.status();
+        let mut body = response.into_body();
         let mut data = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|e| ClientError::Broken {

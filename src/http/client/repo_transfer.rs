@@ -75,7 +75,8 @@ impl Client {
         mut progress: impl FnMut(u64),
     ) -> Result<(ExportWriter, Exported), ClientError> {
         let mut reply = self.send(ApiRequest::post("/api/v1/repo/export")).await?;
-        let (mut buffer, mut bytes) = (BytesMut::new(), 0);
+        let mut buffer = BytesMut::new();
+        let mut bytes = 0;
         let mut done = None;
         while let Some(piece) = reply.next().await? {
             buffer.extend_from_slice(&piece);

@@ -69,7 +69,8 @@ fn sources(
     paths: &[PathBuf],
     options: &AddOptions,
 ) -> Result<Vec<(UploadSource, Vec<u8>)>, ClientError> {
-    let (mut seen, mut out) = (HashSet::new(), Vec::with_capacity(paths.len()));
+    let mut seen = HashSet::new();
+    let mut out = Vec::with_capacity(paths.len());
     for path in paths {
         let found = source(path, options)?;
         let new = match &found.0 {

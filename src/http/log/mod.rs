@@ -20,7 +20,8 @@ pub(crate) struct LogControl {
 impl LogControl {
     /// The handle, and the layer that it controls.
     pub fn new(levels: Levels) -> (LogControl, impl Layer<Registry>) {
-        let ((layer, filter), tail) = (reload::Layer::new(levels.filter()), Tail::new());
+        let (layer, filter) = reload::Layer::new(levels.filter());
+        let tail = Tail::new();
         (
             LogControl {
                 tail: tail.clone(),

@@ -77,7 +77,8 @@ impl<S: Subscriber> Layer<S> for Tail {
         if self.0.receiver_count() == 0 {
             return;
         }
-        let (about, mut text) = (event.metadata(), String::new());
+        let about = event.metadata();
+        let mut text = String::new();
         event.record(&mut |field: &Field, value: &dyn Debug| {
             let _ = match field.name() {
                 "message" => write!(text, "{value:?}"),

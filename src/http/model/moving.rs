@@ -49,7 +49,8 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
     let Some(mut head) = buffer.get(..HEAD_BYTES) else {
         return Ok(None);
     };
-    let (kind, len) = (head.get_u8(), head.get_u32() as usize);
+    let kind = head.get_u8();
+    let len = head.get_u32() as usize;
     if len > MAX_FRAME_BYTES {
         return Err(format!(
             "a frame of {len} bytes is over the limit of {MAX_FRAME_BYTES}"
@@ -78,7 +79,8 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
 #[cfg(any(fuzzing, test))]
 pub fn fuzz(data: &[u8]) {
     let read = |bytes: &[u8], step: usize| {
-        let (mut buffer, mut out) = (BytesMut::new(), Vec::new());
+        let mut buffer = BytesMut::new();
+        let mut out = Vec::new();
         for piece in bytes.chunks(step) {
             buffer.extend_from_slice(piece);
             loop {
@@ -124,7 +126,8 @@ mod tests {
         ];
         let whole: Vec<u8> = all.iter().flat_map(frame).collect();
         for step in [1, 3, 7, whole.len()] {
-            let (mut buffer, mut out) = (BytesMut::new(), Vec::new());
+            let mut buffer = BytesMut::new();
+            let mut out = Vec::new();
             for piece in whole.chunks(step) {
                 buffer.extend_from_slice(piece);
                 while let Some(frame) = unframe(&mut buffer).unwrap() {

@@ -83,13 +83,11 @@ pub(super) fn rows() -> Vec<Route> {
 
 /// Answers probes and scrapes until the node stops, also while the API drains.
 pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
-    let (own, daemon) = (
-        node.clone(),
-        Daemon {
-            serving: serving.clone(),
-            worker: 0,
-        },
-    );
+    let own = node.clone();
+    let daemon = Daemon {
+        serving: serving.clone(),
+        worker: 0,
+    };
     let handler = web::handler(move |request, _| {
         respond(request.into_parts().0, own.clone(), daemon.clone())
     });

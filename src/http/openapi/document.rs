@@ -76,7 +76,8 @@ const V2_ERRORS: &[(&str, &str, &str)] = &[
 
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::new();
-    let (mut paths, mut tags) = (json!({}), Vec::new());
+    let mut paths = json!({});
+    let mut tags = Vec::new();
     for route in table() {
         for path in route.paths() {
             paths[&path][route.method.as_str().to_lowercase()] = schemas.operation(route, &path);
@@ -187,7 +188,8 @@ impl Schemas {
         let mut responses: Value = errors
             .map(|&(status, name, _)| (status, reference(name)))
             .collect();
-        let (mut content, mut descriptions) = (Map::new(), Vec::new());
+        let mut content = Map::new();
+        let mut descriptions = Vec::new();
         for reply in &route.replies {
             let (media_type, schema, about) = match *reply {
                 ReplyBody::Json(schema) => ("application/json", Some(schema), "JSON"),

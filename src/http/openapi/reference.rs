@@ -150,10 +150,8 @@ fn top_keys<'a>(document: &'a Value, schema: &'a Value, keys: &mut Vec<&'a str>)
 fn http_page_is_current() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/http.md");
     let page = std::fs::read_to_string(&file).unwrap();
-    let (before, after) = (
-        page.split_once(BEGIN).unwrap().0,
-        page.split_once(END).unwrap().1,
-    );
+    let before = page.split_once(BEGIN).unwrap().0;
+    let after = page.split_once(END).unwrap().1;
     let wanted = format!("{before}{BEGIN}{}{END}{after}", routes(&document()));
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&file, &wanted).unwrap();

@@ -27,7 +27,8 @@ pub(super) fn read(params: &Params) -> Result<RequestQuery, HttpError> {
             MATCHES.join(", ")
         )));
     }
-    let (is_partial, ignores_case) = (how.ends_with("partial"), how.starts_with('i'));
+    let is_partial = how.ends_with("partial");
+    let ignores_case = how.starts_with('i');
     // No request is ever `queued`.
     let states = [
         ("pinning", RequestState::Pinning),

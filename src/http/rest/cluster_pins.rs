@@ -279,7 +279,8 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
             .map_err(|_| wrong())?;
         bytes.try_into().map(PinId).map_err(|_| wrong())
     });
-    let (cluster, after) = (&node.online()?.cluster, after.transpose()?);
+    let cluster = &node.online()?.cluster;
+    let after = after.transpose()?;
     let (cids, next) = match state(&params)? {
         Some(state) => cluster.pins_in(state, after).await?,
         None => cluster.pins(after).await.map(|page| {

@@ -189,14 +189,12 @@ async fn health(
     let _permit = BACKENDS.permits.acquire().await;
     let mut backends = node.check_backends().await?;
     if let Ok(Daemon { serving, .. }) = daemon {
-        let (alive, all) = (
-            serving
-                .workers()
-                .iter()
-                .filter(|worker| worker.alive)
-                .count(),
-            serving.worker_count(),
-        );
+        let alive = serving
+            .workers()
+            .iter()
+            .filter(|worker| worker.alive)
+            .count();
+        let all = serving.worker_count();
         backends.push(Backend::known(
             "api",
             alive == all,

@@ -108,11 +108,9 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
 }
 
 async fn service(online: &Online, service: Service) -> Finding {
-    let (kind, url, id) = (
-        service.kind.to_string(),
-        service.endpoint.origin(),
-        service.endpoint.id(),
-    );
+    let kind = service.kind.to_string();
+    let url = service.endpoint.origin();
+    let id = service.endpoint.id();
     if let Some(until_ms) = online.routing.score(&id).banned_until_ms {
         let left = time::span(until_ms.saturating_sub(time::unix_ms()));
         let advice =
@@ -192,7 +190,8 @@ fn dht(servers: usize) -> Finding {
 fn to_forward(listen: &[Multiaddr]) -> String {
     use libp2p::multiaddr::Protocol;
     let forward = |address: &Multiaddr| {
-        let (mut ip, mut port) = (None, None);
+        let mut ip = None;
+        let mut port = None;
         for part in address.iter() {
             match part {
                 Protocol::Ip4(found) if !found.is_loopback() => ip = Some(found),

@@ -138,10 +138,8 @@ async fn websocket(
         .read_buffer_size(MAX_RECEIVED_BYTES)
         .max_frame_size(MAX_RECEIVED_BYTES)
         .max_message_size(MAX_RECEIVED_BYTES);
-    let (reader, tasks) = (
-        subscribe(&node, daemon.ok(), &params, None).await?,
-        node.tasks().clone(),
-    );
+    let reader = subscribe(&node, daemon.ok(), &params, None).await?;
+    let tasks = node.tasks().clone();
     Ok(upgrade.on_upgrade(move |socket| async move {
         // Boxed, or each future that it passes through would have room for a copy.
         let mut socket = Box::new(socket);

@@ -68,8 +68,8 @@ pub(super) async fn run_as(
         node.jobs()?.clone()
     };
 
-    let ((progress, latest), (mut done, output)) =
-        (watch::channel(JobProgress::default()), oneshot::channel());
+    let (progress, latest) = watch::channel(JobProgress::default());
+    let (mut done, output) = oneshot::channel();
     // A task of its own, so that a caller that reads slowly does not hold the job up.
     node.tasks().spawn("job", async move {
         tokio::select! {
@@ -301,7 +301,8 @@ async fn status(State(node): State<Node>, caller: Caller, params: Params) -> Rep
 }
 
 async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobTasks> {
-    let (after, limit) = (params.number("after")?, params.number("limit")?);
+    let after = params.number("after")?;
+    let limit = params.number("limit")?;
     let request = Request::Tasks {
         id: id(&params)?,
         state: state(&params)?,

@@ -294,7 +294,8 @@ async fn complete(node: &Node, cid: Cid, record: &mut Record) {
     if record.media_type.is_some() && record.size.is_some() {
         return;
     }
-    let (content, path) = (node.content().offline(), DagPath::from(cid));
+    let content = node.content().offline();
+    let path = DagPath::from(cid);
     let Ok(stat) = content.stat(&path).await else {
         return;
     };
@@ -447,7 +448,8 @@ pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
 
 /// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and as records say.
 pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLocations> {
-    let (cid, online) = (params.cid()?, node.online()?);
+    let cid = params.cid()?;
+    let online = node.online()?;
     let mut locations: Vec<MetaLocation> = Vec::new();
     let mut add = |peer: String, source: &str| {
         if !locations.iter().any(|known| known.peer == peer) {

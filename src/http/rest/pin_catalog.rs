@@ -101,7 +101,9 @@ pub(crate) struct ImportedPin {
 
 impl ImportedPin {
     pub fn checked(&self) -> Result<(Option<Pool>, Entry), HttpError> {
-        let (name, labels, expires_ms) = (self.name.clone(), self.labels.clone(), self.expires_ms);
+        let name = self.name.clone();
+        let labels = self.labels.clone();
+        let expires_ms = self.expires_ms;
         let entry = Entry {
             name,
             labels,
@@ -264,27 +266,24 @@ pub(super) async fn add(
         owner: given,
         follow,
     } = request;
-    let (owner, labels, follow) = (
-        owner(given.as_deref())?,
-        labels.unwrap_or_default(),
-        follow == Some(true),
-    );
+    let owner = owner(given.as_deref())?;
+    let labels = labels.unwrap_or_default();
+    let follow = follow == Some(true);
     if name.is_none() && labels.is_empty() && expire_in.is_none() && owner == USER && !follow {
         return cluster_pins::add(State(node), Json(pins)).await;
     }
     if follow && owner != USER {
         return Err(HttpError::invalid("a pin that follows a name has no owner"));
     }
-    let (cluster, life) = (
-        &node.online()?.cluster,
-        expire_in.as_deref().map(duration::parse).transpose()?,
-    );
+    let cluster = &node.online()?.cluster;
+    let life = expire_in.as_deref().map(duration::parse).transpose()?;
     if life.is_some_and(|life| life.is_zero() || life > MAX_LIFE) {
         return Err(HttpError::invalid(
             "a pin expires in more than 0 seconds and at most 100 years",
         ));
     }
-    let (pool, expires_ms) = (pins.pool()?, life.map(|life| cluster.time_in(life)));
+    let pool = pins.pool()?;
+    let expires_ms = life.map(|life| cluster.time_in(life));
     let mut entries = Vec::new();
     for text in &pins.cids {
         let entry = match follow {
@@ -354,7 +353,8 @@ pub(super) async fn remove(
     State(node): State<Node>,
     Json(request): Json<RemoveRequest>,
 ) -> Reply<ClusterPinsReply> {
-    let (cluster, all) = (&node.online()?.cluster, request.all == Some(true));
+    let cluster = &node.online()?.cluster;
+    let all = request.all == Some(true);
     let (paths, roots): (Vec<&String>, Vec<_>) = request
         .pins
         .cids
@@ -433,11 +433,9 @@ pub(super) async fn update(
     State(node): State<Node>,
     Json(request): Json<UpdateRequest>,
 ) -> Reply<ClusterPinsReply> {
-    let (owner, from, to) = (
-        owner(request.owner.as_deref())?.into(),
-        cid::parse(&request.from)?,
-        cid::parse(&request.to)?,
-    );
+    let owner = owner(request.owner.as_deref())?.into();
+    let from = cid::parse(&request.from)?;
+    let to = cid::parse(&request.to)?;
     node.online()?
         .cluster
         .change_catalog(Change::Update {
@@ -466,7 +464,8 @@ pub(super) async fn import(
 }
 
 pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinPage> {
-    let (cluster, limit) = (&node.online()?.cluster, params.number("limit")?);
+    let cluster = &node.online()?.cluster;
+    let limit = params.number("limit")?;
     let within = params
         .text("expires_within")
         .map(duration::parse)

@@ -158,11 +158,9 @@ pub(super) async fn health(
 }
 
 async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>, HttpError> {
-    let (online, stored, serving) = (
-        node.online()?,
-        node.repo().blocks().stat(),
-        daemon.serving.clone(),
-    );
+    let online = node.online()?;
+    let stored = node.repo().blocks().stat();
+    let serving = daemon.serving.clone();
     Ok(Json(DaemonStatus {
         health: health(node.clone(), Ok(daemon)).await.0,
         uptime: serving.uptime().as_secs(),

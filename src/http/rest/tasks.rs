@@ -147,10 +147,13 @@ impl From<TaskReply> for TaskReport {
 
 impl From<TaskRecord> for TaskReport {
     fn from(record: TaskRecord) -> Self {
-        let (changed_index, changed_ms) = (Some(record.changed_index), Some(record.changed_ms));
-        let (accepted_ms, expires_ms) = (Some(record.accepted_ms), Some(record.spec.not_after_ms));
+        let changed_index = Some(record.changed_index);
+        let changed_ms = Some(record.changed_ms);
+        let accepted_ms = Some(record.accepted_ms);
+        let expires_ms = Some(record.spec.not_after_ms);
         let needs = handlers::own_needs(&record.spec.params);
-        let (author, task) = (Some(record.spec.author.to_string()), record_reply(record));
+        let author = Some(record.spec.author.to_string());
+        let task = record_reply(record);
         TaskReport {
             task,
             waiting: None,
@@ -325,7 +328,8 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
         Err(error) => (TaskState::Failed, None, Some(error.to_string())),
     };
     let worker = Some(node.peer_id().to_string());
-    let (state, kind) = (state.to_string(), Some(kind));
+    let state = state.to_string();
+    let kind = Some(kind);
     Ok(axum::Json(TaskReply {
         state,
         kind,
@@ -361,7 +365,8 @@ pub async fn status(
     State(node): State<Node>,
     params: Params,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    let (cluster, id) = (&node.online()?.cluster, id(&params)?);
+    let cluster = &node.online()?.cluster;
+    let id = id(&params)?;
     let record = match params.number("after")? {
         None => cluster.task(id).await?,
         Some(after) => {
@@ -538,7 +543,8 @@ pub async fn output(
     State(node): State<Node>,
     params: Params,
 ) -> Result<axum::Json<OutputReply>, HttpError> {
-    let (id, offset) = (id(&params)?, params.number("offset")?.unwrap_or(0));
+    let id = id(&params)?;
+    let offset = params.number("offset")?.unwrap_or(0);
     let wrong = || HttpError::invalid("'attempt' is no attempt of an earlier answer");
     let read_fence = |text: &str| {
         let (epoch, index) = text.split_once('.')?;
@@ -551,7 +557,8 @@ pub async fn output(
         .text("attempt")
         .map(|text| read_fence(text).ok_or_else(wrong))
         .transpose()?;
-    let (cluster, wait) = (&node.online()?.cluster, event_limit(&params)?);
+    let cluster = &node.online()?.cluster;
+    let wait = event_limit(&params)?;
     let runner = &node.jobs()?.runner;
     let output = match runner.output_here(id, attempt, offset).await {
         Some(output) => output,
@@ -567,7 +574,8 @@ pub async fn output(
         running,
     } = output;
     // The rest of the last character may follow.
-    let (end, followed) = (offset + data.len() as u64, running && !wait.is_zero());
+    let end = offset + data.len() as u64;
+    let followed = running && !wait.is_zero();
     let cut = data
         .utf8_chunks()
         .last()

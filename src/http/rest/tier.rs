@@ -274,7 +274,8 @@ async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Re
 
 async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
     let cid = params.args().next().map(|_| params.cid()).transpose()?;
-    let (found, tiers) = (node.tiering().placement(cid).await?, &node.tiering().tiers);
+    let found = node.tiering().placement(cid).await?;
+    let tiers = &node.tiering().tiers;
     let incomplete = node.repo().pins().holds_of(OwnerKind::Recovery)?;
 
     Ok(axum::Json(TierStatus {
@@ -385,12 +386,10 @@ async fn measure(node: &Node) -> CacheStats {
         Some(cache) => cache.stat().await,
         None => Default::default(),
     };
-    let (memory, disk, archived, hits) = (
-        store.cache_stat(),
-        store.stat(),
-        store.archived(),
-        store.hits(),
-    );
+    let memory = store.cache_stat();
+    let disk = store.stat();
+    let archived = store.archived();
+    let hits = store.hits();
     let row = |tier: &str, hits, blocks, bytes, capacity| CacheTier {
         tier: tier.into(),
         hits,
@@ -431,7 +430,9 @@ async fn measure(node: &Node) -> CacheStats {
 
 /// The part of `/metrics` about tiers.
 pub(super) async fn metrics(node: &Node) -> String {
-    let (stats, tiers, mut text) = (measure(node).await, &node.tiering().tiers, String::new());
+    let stats = measure(node).await;
+    let tiers = &node.tiering().tiers;
+    let mut text = String::new();
     let mut family = |name: &str, help: &str, kind: &str, samples: Vec<(String, u64)>| {
         let _ = writeln!(
             text,

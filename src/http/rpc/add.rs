@@ -53,7 +53,8 @@ pub async fn add(
     options.events = Some(sender);
     let progress = params.flag("progress")?.unwrap_or(false);
     let silent = params.flag("silent")?.unwrap_or(false);
-    let (wrapped, text) = (options.wrap, params.cid_text()?);
+    let wrapped = options.wrap;
+    let text = params.cid_text()?;
     let to_files = to_files(&params, &options)?;
     let pusher = params
         .flag("for-push")?
@@ -142,7 +143,8 @@ async fn run(
     let _adding =
         (to_files.is_some() || pusher.is_some()).then(|| content.repo().blocks().adding());
     let mut tree = content.add_tree(options.clone())?;
-    let (mut any, mut named) = (false, options.wrap);
+    let mut any = false;
+    let mut named = options.wrap;
     while let Some(part) = form.next_part().await? {
         let head = part::PartHeaders::read(part.headers());
         let path = head.path;
@@ -272,10 +274,8 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
         mode: mode(params)?,
         mtime: mtime(params)?,
     };
-    let (preserve_mode, preserve_mtime) = (
-        params.flag("preserve-mode")?.unwrap_or(false),
-        params.flag("preserve-mtime")?.unwrap_or(false),
-    );
+    let preserve_mode = params.flag("preserve-mode")?.unwrap_or(false);
+    let preserve_mtime = params.flag("preserve-mtime")?.unwrap_or(false);
     let has_attributes = preserve_mode || preserve_mtime || !set.is_empty();
     // Accepted and ignored: roots are always announced in the background.
     for accepted in ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"] {

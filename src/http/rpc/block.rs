@@ -63,7 +63,8 @@ pub async fn put(
     let pin = params.flag("pin")?.unwrap_or(false);
     let content = content(&node, &params)?;
     let _adding = content.repo().blocks().adding();
-    let (mut cids, mut lines) = (Vec::new(), Vec::new());
+    let mut cids = Vec::new();
+    let mut lines = Vec::new();
     while let Some(part) = form.next_part().await? {
         let data = part.bytes().await?;
         let size = data.len() as u64;
@@ -88,10 +89,8 @@ pub async fn remove(
 ) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
-    let (force, quiet) = (
-        params.flag("force")?.unwrap_or(false),
-        params.flag("quiet")?.unwrap_or(false),
-    );
+    let force = params.flag("force")?.unwrap_or(false);
+    let quiet = params.flag("quiet")?.unwrap_or(false);
     let content = content(&node, &params)?;
     params.arg("cid")?;
     let mut cids = Vec::new();

@@ -90,7 +90,8 @@ pub async fn remove(
         return remove_all(State(node)).await;
     }
     params.arg("peer")?;
-    let (now, mut given) = (node.bootstrap_peers()?, HashSet::new());
+    let now = node.bootstrap_peers()?;
+    let mut given = HashSet::new();
     for text in params.args() {
         heavy::step(text.len()).await;
         given.insert(match id_text::decode::<Multiaddr>(text) {

@@ -113,7 +113,8 @@ async fn remove(
 }
 
 async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>, HttpError> {
-    let (cluster, are_named) = (&node.online()?.cluster, params.args().next().is_some());
+    let cluster = &node.online()?.cluster;
+    let are_named = params.args().next().is_some();
     let (cids, next) = if are_named {
         (roots(&node, &params).await?, None)
     } else {

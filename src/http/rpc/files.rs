@@ -384,10 +384,8 @@ fn listing(
         for entry in chunk {
             out.extend_from_slice(before);
             before = b",";
-            let (kind, hash) = (
-                u8::from(entry.kind == EntryKind::Directory),
-                entry.cid.to_string(),
-            );
+            let kind = u8::from(entry.kind == EntryKind::Directory);
+            let hash = entry.cid.to_string();
             let hash = if long { hash } else { String::new() };
             let line = LsEntry {
                 name: entry.name,
@@ -433,7 +431,8 @@ async fn write(State(node): State<Node>, params: Params, mut form: Form) -> Empt
         exclusive: flag(&params, &["exclusive"], false)?,
     };
 
-    let (path, flush) = (path(&params, 0, "path")?, flushed(&params)?);
+    let path = path(&params, 0, "path")?;
+    let flush = flushed(&params)?;
     let part = form
         .next_part()
         .await?
@@ -463,10 +462,8 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
         style: style(&params)?.unwrap_or_default(),
     };
     let (from, mut to) = source_and_dest(&params)?;
-    let (resolved, dest) = (
-        resolve_name(&node, &params, from).await?,
-        arg(&params, 1, "dest")?,
-    );
+    let resolved = resolve_name(&node, &params, from).await?;
+    let dest = arg(&params, 1, "dest")?;
     if resolved.is_some() && dest.ends_with('/') {
         to = FilesPath::parse(&format!("{dest}{}", ContentPath::file_name(from)))
             .map_err(ContentError::from)?;
@@ -502,10 +499,8 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     }
     arg(&params, 0, "path")?;
     let paths: Vec<String> = params.args().map(str::to_owned).collect();
-    let (recursive, force) = (
-        flag(&params, &["recursive", "r"], false)?,
-        flag(&params, &["force"], false)?,
-    );
+    let recursive = flag(&params, &["recursive", "r"], false)?;
+    let force = flag(&params, &["force"], false)?;
     let mut failures = files(&node, &params)?.rm(&paths, recursive, force).await?;
     if failures.is_empty() {
         return Ok(());

@@ -53,7 +53,8 @@ const STARVED: u8 = 2;
 impl BodyGate {
     /// Wraps a body.
     fn wrap(self: &Arc<Self>, body: Body) -> Body {
-        let (gate, mut body) = (self.clone(), body.into_data_stream());
+        let gate = self.clone();
+        let mut body = body.into_data_stream();
         Body::from_stream(stream::poll_fn(move |cx| {
             if gate.state.load(Ordering::Relaxed) == CLOSED {
                 return Poll::Pending;

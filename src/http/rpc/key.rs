@@ -130,7 +130,8 @@ pub(super) fn chosen(params: &Params) -> String {
 }
 
 async fn generate(State(node): State<Node>, params: Params) -> Result<Json<KeyReply>, HttpError> {
-    let (text, name) = (IdText::of(&params)?, params.arg("name")?.to_owned());
+    let text = IdText::of(&params)?;
+    let name = params.arg("name")?.to_owned();
     let algorithm = params
         .text("type")
         .filter(|text| !text.is_empty())
@@ -161,16 +162,15 @@ async fn rename(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<KeyRenameReply>, HttpError> {
-    let (text, was) = (IdText::of(&params)?, params.arg("name")?.to_owned());
+    let text = IdText::of(&params)?;
+    let was = params.arg("name")?.to_owned();
     let to = params
         .args()
         .nth(1)
         .ok_or_else(|| HttpError::usage("argument \"newName\" is required"))?
         .to_owned();
-    let (from, force) = (
-        was.clone(),
-        params.flag("force")?.or(params.flag("f")?).unwrap_or(false),
-    );
+    let from = was.clone();
+    let force = params.flag("force")?.or(params.flag("f")?).unwrap_or(false);
     let (key, overwrite) = node
         .names()
         .keys(move |keys| keys.rename(&from, &to, force))
@@ -188,10 +188,8 @@ async fn remove(
     Args(params): Args,
 ) -> Result<Json<KeysReply>, HttpError> {
     params.arg("name")?;
-    let (text, names) = (
-        IdText::of(&params)?,
-        params.args().map(str::to_owned).collect::<Vec<_>>(),
-    );
+    let text = IdText::of(&params)?;
+    let names = params.args().map(str::to_owned).collect::<Vec<_>>();
     Ok(Json(text.keys(
         node.names().keys(move |keys| keys.remove(&names)).await?,
     )))
@@ -202,7 +200,8 @@ async fn import(
     params: Params,
     mut form: Form,
 ) -> Result<Json<KeyReply>, HttpError> {
-    let (text, name) = (IdText::of(&params)?, params.arg("name")?.to_owned());
+    let text = IdText::of(&params)?;
+    let name = params.arg("name")?.to_owned();
     let file = form.file("key").await?;
     Ok(Json(
         text.key(
@@ -218,7 +217,8 @@ async fn sign(
     params: Params,
     mut form: Form,
 ) -> Result<Json<KeySignReply>, HttpError> {
-    let (text, key) = (IdText::of(&params)?, chosen(&params));
+    let text = IdText::of(&params)?;
+    let key = chosen(&params);
     let message = form.file("data").await?;
     let (key, signature) = node
         .names()
@@ -238,7 +238,8 @@ async fn verify(
     params: Params,
     mut form: Form,
 ) -> Result<Json<KeyVerifyReply>, HttpError> {
-    let (text, key) = (IdText::of(&params)?, chosen(&params));
+    let text = IdText::of(&params)?;
+    let key = chosen(&params);
     let signature = params.text("signature").unwrap_or_default().trim();
     let (_, signature) =
         id_text::decode_multibase(signature, MAX_SIGNATURE_BYTES).map_err(|_| {

@@ -58,12 +58,12 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, HttpError> {
-    let (log, mut args) = (&daemon.serving.log, params.args());
-    let (name, levels) = (
-        args.next()
-            .map(|name| if name == "all" { "*" } else { name }),
-        log.levels(),
-    );
+    let log = &daemon.serving.log;
+    let mut args = params.args();
+    let name = args
+        .next()
+        .map(|name| if name == "all" { "*" } else { name });
+    let levels = log.levels();
     let Some((name, level)) = name.zip(args.next()) else {
         let asked = match name {
             None => vec![("", "")],

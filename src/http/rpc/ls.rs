@@ -25,7 +25,8 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
     let text = params.cid_text()?;
     let flag = |name: &str| params.flag(name).map(|on| on.unwrap_or(true));
     // Both options need the entry's block.
-    let (kinds, sizes) = (flag("resolve-type")?, flag("size")?);
+    let kinds = flag("resolve-type")?;
+    let sizes = flag("size")?;
     let options = LsOptions {
         look: kinds || sizes,
         lenient: false,

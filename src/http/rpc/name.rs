@@ -220,7 +220,8 @@ fn key_name(text: &str) -> Result<PeerId, NameError> {
 
 /// The URL of a name at a gateway. On this machine it is a subdomain, which gives the site an origin of its own.
 fn link(gateway: &str, name: PeerId) -> Option<String> {
-    let (mut url, name) = (Url::parse(gateway.trim()).ok()?, Name::Key(name));
+    let mut url = Url::parse(gateway.trim()).ok()?;
+    let name = Name::Key(name);
     let is_localhost = match url.host()? {
         Host::Domain(domain) => domain == "localhost",
         Host::Ipv4(ip) => ip == std::net::Ipv4Addr::LOCALHOST || ip.is_unspecified(),
@@ -258,11 +259,9 @@ async fn publish(
     State(node): State<Node>,
     Args(params): Args,
 ) -> Result<Json<PublishReply>, HttpError> {
-    let (names, text, path) = (
-        params.names(&node)?,
-        IdText::of(&params)?,
-        ContentPath::parse(params.arg("ipfs-path")?)?,
-    );
+    let names = params.names(&node)?;
+    let text = IdText::of(&params)?;
+    let path = ContentPath::parse(params.arg("ipfs-path")?)?;
     let span = |name| {
         params
             .text(name)
@@ -358,7 +357,8 @@ async fn put(
     params: Params,
     mut form: Form,
 ) -> Result<Json<PublishReply>, HttpError> {
-    let (text, name) = (IdText::of(&params)?, key_name(params.arg("name")?)?);
+    let text = IdText::of(&params)?;
+    let name = key_name(params.arg("name")?)?;
     let record = form.file("record").await?;
     let published = params.names(&node)?.keep(name, &record).await?;
     Ok(publish_reply(&node, text, published).await)

@@ -62,7 +62,9 @@ fn is_escaped(text: &[u8]) -> bool {
 /// are supported.
 fn extended(value: &[u8]) -> Option<Vec<u8>> {
     let mut parts = value.splitn(3, |byte| *byte == b'\'');
-    let (charset, _language, text) = (parts.next()?, parts.next()?, parts.next()?);
+    let charset = parts.next()?;
+    let _language = parts.next()?;
+    let text = parts.next()?;
     let known = charset.eq_ignore_ascii_case(b"utf-8") || charset.eq_ignore_ascii_case(b"us-ascii");
     // A plus stays a plus here.
     let decoded = || {

@@ -68,14 +68,17 @@ pub async fn add(
     } else {
         PinKind::Direct
     };
-    let (name, with_progress) = (name(&params)?, params.flag("progress")?.unwrap_or(false));
+    let name = name(&params)?;
+    let with_progress = params.flag("progress")?.unwrap_or(false);
     let text = params.cid_text()?;
     let paths = paths(&params).await?;
     let progress = PinProgress::default();
     let counted = progress.clone();
     let pinning = async move {
         let pin = |path: DagPath| {
-            let (content, name, counted) = (&content, name.clone(), &counted);
+            let content = &content;
+            let name = name.clone();
+            let counted = &counted;
             async move {
                 let cid = content.resolve(&path).await?;
                 content.pin_watched(&cid, kind, name, counted).await?;
@@ -174,8 +177,10 @@ pub async fn update(
             .ok_or_else(|| HttpError::usage(format!("argument \"{what}\" is required")))?;
         Ok::<_, HttpError>(DagPath::parse(path)?)
     };
-    let (from, to) = (next("from-path")?, next("to-path")?);
-    let (from, to) = (content.resolve(&from).await?, content.resolve(&to).await?);
+    let from = next("from-path")?;
+    let to = next("to-path")?;
+    let from = content.resolve(&from).await?;
+    let to = content.resolve(&to).await?;
     content
         .update_pin(&from, &to, params.flag("unpin")?.unwrap_or(true))
         .await?;
@@ -192,10 +197,8 @@ pub async fn verify(
 ) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
-    let (verbose, quiet) = (
-        params.flag("verbose")?.unwrap_or(false),
-        params.flag("quiet")?.unwrap_or(false),
-    );
+    let verbose = params.flag("verbose")?.unwrap_or(false);
+    let quiet = params.flag("quiet")?.unwrap_or(false);
     if verbose && quiet {
         return Err(HttpError::invalid(
             "the --verbose and --quiet options can not be used at the same time",
@@ -250,7 +253,8 @@ fn filter(params: &Params) -> Result<PinFilter, HttpError> {
 pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Response, HttpError> {
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?.offline();
-    let (filter, wanted) = (filter(&params)?, name(&params)?);
+    let filter = filter(&params)?;
+    let wanted = name(&params)?;
     let names = params.flag("names")?.unwrap_or(false) || wanted.is_some();
     let text = params.cid_text()?;
     let found = if params.args().next().is_some() {

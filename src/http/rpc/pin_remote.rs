@@ -158,10 +158,8 @@ fn selection(params: &Params) -> Result<Selection, HttpError> {
 }
 
 async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>, HttpError> {
-    let (remote, waits) = (
-        remote(&node, &params)?,
-        params.flag("background")? != Some(true),
-    );
+    let remote = remote(&node, &params)?;
+    let waits = params.flag("background")? != Some(true);
     let params = params.resolved(&node).await?;
     let cid = super::content(&node, &params)?
         .resolve_path(&params.path()?)
@@ -208,7 +206,8 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
 }
 
 async fn remove(State(node): State<Node>, params: Params) -> Result<(), HttpError> {
-    let (remote, force) = (remote(&node, &params)?, params.flag("force")? == Some(true));
+    let remote = remote(&node, &params)?;
+    let force = params.flag("force")? == Some(true);
     let mut pins = remote.list(selection(&params)?);
     while let Some(pin) = pins.try_next().await? {
         if !force && pins.try_next().await?.is_some() {

@@ -124,7 +124,8 @@ async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
         .open_on(peer, &[PROTOCOL], None)
         .await
         .map_err(|e| e.to_string())?;
-    let (sent, mut received) = (random::bytes::<32>(), [0; 32]);
+    let sent = random::bytes::<32>();
+    let mut received = [0; 32];
     let started = time::now();
     let exchange = async {
         stream.write_all(&sent).await?;

@@ -108,10 +108,8 @@ async fn subscribe(State(node): State<Node>, params: Params) -> Result<Response,
     let topic = topic(params.arg("topic")?)?;
     let lines = node.pubsub()?.subscribe(&topic).await?.map(move |message| {
         let message = message?;
-        let (from, seqno) = (
-            message.from.to_string(),
-            encode(message.sequence.to_be_bytes()),
-        );
+        let from = message.from.to_string();
+        let seqno = encode(message.sequence.to_be_bytes());
         Ok(reply::line(&PubsubMessage {
             from,
             data: encode(message.data),

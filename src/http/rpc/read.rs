@@ -34,12 +34,14 @@ pub async fn cat(
         ))),
         number => Ok(number.map(i64::unsigned_abs)),
     };
-    let (mut skip, limit) = (number("offset")?.unwrap_or(0), number("length")?);
+    let mut skip = number("offset")?.unwrap_or(0);
+    let limit = number("length")?;
     params.arg("ipfs-path")?;
     let mut files = resolve_all(&params, |path| content.open(path))
         .await?
         .boxed();
-    let (mut parts, mut total) = (Vec::new(), 0u64);
+    let mut parts = Vec::new();
+    let mut total = 0u64;
     loop {
         let remaining = limit.map_or(u64::MAX, |limit| limit - total);
         if remaining == 0 {

@@ -75,7 +75,8 @@ pub(super) fn rows() -> Vec<Route> {
 
 async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>, HttpError> {
     let repo = content(&node, &params)?.repo().clone();
-    let (measured, blocks) = (repo.clone(), repo.blocks().stat());
+    let measured = repo.clone();
+    let blocks = repo.blocks().stat();
     let repo_size = crate::base::spawn_blocking(move || measured.disk_bytes())
         .await
         .map_err(ContentError::joined)??;
@@ -87,10 +88,8 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>
     if params.flag("size-only")?.unwrap_or(false) {
         return Ok(Json(sizes));
     }
-    let (repo_path, version) = (
-        repo.dir().display().to_string(),
-        format!("fs-repo@{LAYOUT}"),
-    );
+    let repo_path = repo.dir().display().to_string();
+    let version = format!("fs-repo@{LAYOUT}");
     Ok(Json(RepoStat {
         num_objects: blocks.blocks,
         repo_path,
@@ -101,10 +100,8 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>
 
 /// Collects garbage and lists the removed blocks.
 async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let (silent, stream_errors) = (
-        params.flag("silent")?.unwrap_or(false),
-        params.flag("stream-errors")?.unwrap_or(false),
-    );
+    let silent = params.flag("silent")?.unwrap_or(false);
+    let stream_errors = params.flag("stream-errors")?.unwrap_or(false);
     let text = params.cid_text()?;
     let removed = content(&node, &params)?.collect();
     let lines = removed.flat_map(move |found| {
@@ -147,10 +144,8 @@ struct VerifyCounts {
 
 /// Verifies all files of the repo, and repairs damaged blocks on request.
 async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
-    let (drop, heal) = (
-        params.flag("drop")?.unwrap_or(false),
-        params.flag("heal")?.unwrap_or(false),
-    );
+    let drop = params.flag("drop")?.unwrap_or(false);
+    let heal = params.flag("heal")?.unwrap_or(false);
     let limit = match params.text("heal-timeout").filter(|text| !text.is_empty()) {
         None => HEAL_LIMIT,
         Some(text) => duration::parse(text)?,
@@ -168,7 +163,8 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
         (false, false) => Repair::Nothing,
     };
     let text = params.cid_text()?;
-    let (dir, id) = (node.repo().dir().to_owned(), node.repo().storage_id());
+    let dir = node.repo().dir().to_owned();
+    let id = node.repo().storage_id();
     let cluster = crate::base::spawn_blocking(move || Cluster::check_files(&dir, id))
         .await
         .map_err(ContentError::joined)?;

@@ -75,7 +75,8 @@ struct BandwidthLine {
 }
 
 async fn measure(net: Net, traffic: Traffic, span: Duration) -> BandwidthLine {
-    let (began, before) = (time::timer_now(), net.bandwidth().bytes(&traffic));
+    let began = time::timer_now();
+    let before = net.bandwidth().bytes(&traffic);
     tokio::time::sleep(span).await;
     let after = net.bandwidth().bytes(&traffic);
     let [rate_in, rate_out] = [0, 1]
@@ -112,7 +113,8 @@ async fn bandwidth(State(node): State<Node>, params: Params) -> Result<Response,
         .flag("poll")?
         .unwrap_or(false)
         .then(|| interval.unwrap_or(DEFAULT_INTERVAL).max(SAMPLE));
-    let (net, tasks) = (node.online()?.net.clone(), node.tasks().clone());
+    let net = node.online()?.net.clone();
+    let tasks = node.tasks().clone();
     let spans = stream::iter(std::iter::successors(Some(SAMPLE), move |_| later));
     let lines = spans
         .then(move |span| measure(net.clone(), traffic.clone(), span))

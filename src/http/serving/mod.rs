@@ -112,9 +112,12 @@ impl Serving {
     /// Serves the gateway, without workers. A stop waits for its requests too.
     pub fn serve_beside(self: &Arc<Self>, server: Server, handler: Handler, tasks: &Tasks) {
         let handler = self.until_shutdown(handler);
-        let (serving, draining, group) = (self.clone(), self.draining.clone(), tasks.clone());
+        let serving = self.clone();
+        let draining = self.draining.clone();
+        let group = tasks.clone();
         let handler = web::handler(move |request, connection| {
-            let (responding, serving) = (handler(request, connection), serving.clone());
+            let responding = handler(request, connection);
+            let serving = serving.clone();
             async move {
                 let began = time::now();
                 let response = responding.await;

@@ -61,7 +61,8 @@ impl Requests {
     }
 
     pub fn statistics(&self, now: Duration) -> RequestStatistics {
-        let (total, since) = (self.count(), now.as_secs().saturating_sub(WINDOW_S));
+        let total = self.count();
+        let since = now.as_secs().saturating_sub(WINDOW_S);
         let recent: u64 = self
             .recent
             .iter()

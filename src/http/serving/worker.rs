@@ -76,7 +76,8 @@ pub(super) async fn supervise(
     tasks: Tasks,
 ) {
     let serving = &daemon.serving;
-    let (worker, mut restart) = (&serving.workers[daemon.worker], serving.restart.subscribe());
+    let worker = &serving.workers[daemon.worker];
+    let mut restart = serving.restart.subscribe();
     loop {
         let (acceptor, retired) = (
             worker.state().acceptor.clone(),
@@ -147,7 +148,8 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
                     .into_response()
                 });
             let (Daemon { serving, worker }, retired) = &*shared;
-            let (now, status) = (serving.uptime(), response.status().as_u16());
+            let now = serving.uptime();
+            let status = response.status().as_u16();
             serving.workers[*worker]
                 .state()
                 .requests

@@ -124,10 +124,8 @@ fn policy(gateway: Option<&str>) -> String {
             url.rsplit_once(':')?.1
         ))
     });
-    let (also, only) = (
-        source.as_deref().unwrap_or_default(),
-        source.as_deref().unwrap_or("'none'"),
-    );
+    let also = source.as_deref().unwrap_or_default();
+    let only = source.as_deref().unwrap_or("'none'");
     format!(
         "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; img-src 'self' {also}; \
          media-src {only}; frame-src {only}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \

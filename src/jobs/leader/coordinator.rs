@@ -315,10 +315,8 @@ impl Coordinator<'_> {
         let Some(ended) = ended else { return Ok(()) };
         let expires_ms = self.leader.expiry_from_now(entry)?;
         let end = |record: &mut Record| {
-            let (is_current, stages) = (
-                record.is_in_round(self.round_ms),
-                entry.progress.borrow().clone(),
-            );
+            let is_current = record.is_in_round(self.round_ms);
+            let stages = entry.progress.borrow().clone();
             let status = &mut record.status;
             status.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
             status.error = match &ended {

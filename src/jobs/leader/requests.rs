@@ -294,7 +294,9 @@ impl Leader {
     }
 
     fn check_capacity(&self, author: &str) -> Result<(), Error> {
-        let ((most, most_own), mut all, mut own) = (MAX_UNFINISHED, 0, 0);
+        let (most, most_own) = MAX_UNFINISHED;
+        let mut all = 0;
+        let mut own = 0;
         for entry in lock(&self.entries).values() {
             let status = &entry.record.borrow().status;
             if !status.state.has_ended() {

@@ -161,7 +161,8 @@ pub(in crate::mcp) async fn entries(
     path: String,
     paging: &Paging,
 ) -> Result<Page, ToolError> {
-    let (mut page, mut listing) = (Page::new(paging)?, client.ls(&[path], false).await?);
+    let mut page = Page::new(paging)?;
+    let mut listing = client.ls(&[path], false).await?;
     while let Some((_, link)) = listing.next().await?
         && page.push(json!({"name": link.name, "cid": link.hash}))
     {}

@@ -58,10 +58,8 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
             .await?
             .answer("pins"));
     }
-    let (limit, name) = (
-        args.paging.limit().to_string(),
-        args.name.map(|name| name + "*"),
-    );
+    let limit = args.paging.limit().to_string();
+    let name = args.name.map(|name| name + "*");
     let query = args.paging.query(&limit, &[("name", name.as_deref())]);
     let mut page: Value = client.get_json("/api/v2/cluster/pins", &query).await?;
     Ok(json!({"pins": take_list(&mut page, "pins"), "next": page["next"]}))
@@ -78,7 +76,8 @@ pub(in crate::mcp) async fn of_node(
         names: true,
         name,
     };
-    let (mut page, mut pins) = (Page::new(paging)?, client.pins(&query).await?);
+    let mut page = Page::new(paging)?;
+    let mut pins = client.pins(&query).await?;
     while let Some(pin) = pins.next::<Value>().await?
         && page.push(json!({"cid": pin["Cid"], "name": pin["Name"]}))
     {}

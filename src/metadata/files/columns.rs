@@ -227,7 +227,8 @@ impl Columns {
             self.numbers.is_second()
         };
         let comma = by_others.unwrap_or(self.separator == b';' && text.contains(','));
-        let (number, other) = (&both[usize::from(comma)], &both[usize::from(!comma)]);
+        let number = &both[usize::from(comma)];
+        let other = &both[usize::from(!comma)];
         if number != text || by_others.is_none() || self.numbers.needed[1] {
             let mark = if comma { "point" } else { "comma" };
             notes.add("mark", name, || {

@@ -69,7 +69,8 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 pub fn rows<'a>(input: impl BufRead + 'a) -> Rows<'a> {
-    let (mut objects, mut place) = (Objects::new(input), Place { line: 0, record: 0 });
+    let mut objects = Objects::new(input);
+    let mut place = Place { line: 0, record: 0 };
     let mut rows_of = move |line: u64, json: &str| {
         let records = records(json).map_or_else(
             |why| vec![Err(why)],
@@ -103,7 +104,8 @@ fn records(json: &str) -> Result<Vec<Members<'_>>, String> {
         (None, Some(list)) => parse(list),
         (None, None) => Err("it has no key 'cid'; pandas writes one with orient='records'".into()),
         (Some(cid), _) if cid.starts_with('{') => {
-            let (mut rows, mut by_label) = (Vec::new(), HashMap::new());
+            let mut rows = Vec::new();
+            let mut by_label = HashMap::new();
             for (column, values) in object.0 {
                 check_name(&column)?;
                 for (label, value) in parse::<Members<'_>>(values.get())?.0 {

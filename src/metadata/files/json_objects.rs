@@ -43,7 +43,8 @@ impl<R: BufRead> Objects<R> {
     /// The next object, and the line in which it begins.
     pub fn next_object(&mut self) -> Result<Option<(u64, String)>, String> {
         loop {
-            let (byte, line) = (self.byte()?, self.line);
+            let byte = self.byte()?;
+            let line = self.line;
             match (byte, self.in_array) {
                 (Some(b'{'), _) => {
                     return self
@@ -95,7 +96,8 @@ impl<R: BufRead> Objects<R> {
 
     /// The value that the bracket `first` opens.
     fn value(&mut self, first: u8) -> Result<String, String> {
-        let (mut out, mut depth) = (vec![first], 1usize);
+        let mut out = vec![first];
+        let mut depth = 1usize;
         while depth > 0 {
             let byte = self.inner_byte(&out)?;
             match byte {

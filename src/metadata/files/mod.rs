@@ -149,7 +149,8 @@ impl<'a> Import<'a> {
 
     /// The record of a row, unless it waits for other rows about its CID.
     fn read(&mut self, row: Row) -> Result<Option<(Cid, Record)>, String> {
-        let (cid, place) = (row.cid()?, row.place);
+        let cid = row.cid()?;
+        let place = row.place;
         let record = row.into_record(&self.columns, &mut self.notes)?;
         record.check().map_err(|error| error.to_string())?;
         if !self.repeated.contains(&hash(&cid)) {

@@ -66,8 +66,10 @@ fn header(text: &[u8]) -> Option<(u8, StringRecord)> {
 
 /// Removes the spaces behind separators, after which a quote would not begin a quoted cell.
 fn without_padding(text: &[u8], separator: u8) -> Vec<u8> {
-    let (mut out, mut at_start, mut quoted_cell, mut in_quotes) =
-        (Vec::with_capacity(text.len()), true, false, false);
+    let mut out = Vec::with_capacity(text.len());
+    let mut at_start = true;
+    let mut quoted_cell = false;
+    let mut in_quotes = false;
     for &byte in text {
         if at_start && byte == b' ' {
             continue;
@@ -106,8 +108,8 @@ impl Table {
             }
             .to_owned()
         };
-        let (names, mut seen): (Rc<[String]>, _) =
-            (cells.iter().map(name).collect(), BTreeSet::new());
+        let names: Rc<[String]> = cells.iter().map(name).collect();
+        let mut seen = BTreeSet::new();
         if let Some(name) = names
             .iter()
             .find(|name| !name.is_empty() && !seen.insert(Part::named(name).ok_or(*name)))
@@ -128,7 +130,9 @@ impl Table {
         let mut records = records(self.text.clone().reader(), self.separator)
             .enumerate()
             .peekable();
-        let (table, mut line, mut counted) = (self.clone(), self.header_line, 0);
+        let table = self.clone();
+        let mut line = self.header_line;
+        let mut counted = 0;
         Box::new(std::iter::from_fn(move || {
             loop {
                 let (number, cells) = match records.next()? {
@@ -167,17 +171,16 @@ impl Table {
                     .position(|name| Part::named(name) == Some(part))?,
             )
         };
-        let (exported, mut named) = (
-            is_exported(cell_of(Part::Author), cell_of(Part::Time)),
-            Vec::new(),
-        );
+        let exported = is_exported(cell_of(Part::Author), cell_of(Part::Time));
+        let mut named = Vec::new();
         for (at, cell) in cells
             .iter()
             .enumerate()
             .filter(|(_, cell)| !cell.trim().is_empty())
         {
             let Some(mut name) = self.names.get(at).map(String::as_str) else {
-                let (cells, columns) = (cells.len(), self.names.len());
+                let cells = cells.len();
+                let columns = self.names.len();
                 return Err(format!(
                     "line {line} has {cells} cells for {columns} columns; quote cells that have the separator"
                 ));

@@ -29,10 +29,8 @@ impl Number {
             return whole.checked_mul(factor).map(Number::from);
         }
         let value = text.parse::<f64>().ok()? * factor as f64;
-        let (floor, fraction) = (
-            value.floor() as i64,
-            ((value - value.floor()) * u64::MAX as f64) as u64,
-        );
+        let floor = value.floor() as i64;
+        let fraction = ((value - value.floor()) * u64::MAX as f64) as u64;
         (value.abs() < i64::MAX as f64).then_some(Number { floor, fraction })
     }
 

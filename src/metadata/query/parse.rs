@@ -176,7 +176,8 @@ impl<'a> Parser<'a> {
         let mut all = Vec::new();
         self.take("[");
         while self.take("(") || self.take("[") {
-            let (name, sign) = (self.item()?, self.item()?);
+            let name = self.item()?;
+            let sign = self.item()?;
             let (_, operator) = OPERATORS
                 .iter()
                 .find(|(known, _)| *known == sign)
@@ -234,7 +235,8 @@ impl<'a> Parser<'a> {
         operator: Option<Operator>,
         value: &str,
     ) -> Result<Condition, MetadataError> {
-        let (mut any, mut error) = (Vec::new(), None);
+        let mut any = Vec::new();
+        let mut error = None;
         for field in fields(&name.to_lowercase(), value) {
             for value in spellings(value, operator) {
                 match self.of_field(field.clone(), operator.unwrap_or(Operator::Equal), value) {

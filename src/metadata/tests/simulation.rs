@@ -40,7 +40,8 @@ fn peer(replica: &Replica) -> PeerId {
 
 /// Returns whether the caller and the called member got new entries.
 async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSyncs) -> (bool, bool) {
-    let ((near, far), received) = (tokio::io::duplex(64 * 1024), Cell::new(false));
+    let (near, far) = tokio::io::duplex(64 * 1024);
+    let received = Cell::new(false);
     let calling = caller.compare(peer(called), near.compat(), in_vain, false);
     let (new, ()) = tokio::try_join!(
         calling,
@@ -54,14 +55,16 @@ async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSync
 #[ignore = "slow; .ci/run slow runs it"]
 async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
-    let (mut random, start_ms) = (StdRng::seed_from_u64(seed), time::unix_ms());
+    let mut random = StdRng::seed_from_u64(seed);
+    let start_ms = time::unix_ms();
     let folders: Vec<_> = (0..MEMBERS).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut members: Vec<_> = folders.iter().map(|folder| replica(new(folder))).collect();
     let mut in_vain = vec![FruitlessSyncs::new(); MEMBERS];
     let mut due: Vec<u64> = (0..MEMBERS)
         .map(|_| random.random_range(0..4_000))
         .collect();
-    let (mut gossip, mut expected) = (Vec::<(u64, usize, Message)>::new(), BTreeMap::new());
+    let mut gossip = Vec::<(u64, usize, Message)>::new();
+    let mut expected = BTreeMap::new();
     for now in (0..).step_by(STEP_MS as usize) {
         let reachable = |from: usize| -> Vec<usize> {
             (0..MEMBERS)
@@ -69,10 +72,8 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
                 .collect()
         };
         if now < SPLIT_MS.end && random.random_bool(0.15) {
-            let (author, about) = (
-                random.random_range(0..MEMBERS),
-                cid(&random.random_range(0..3).to_string()),
-            );
+            let author = random.random_range(0..MEMBERS);
+            let about = cid(&random.random_range(0..3).to_string());
             let written = random
                 .random_bool(0.8)
                 .then(|| record(&now.to_string(), &[], now));
@@ -191,7 +192,8 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
             payload +=
                 cbor::to_vec(&member.metadata.put(records(50).collect()).await.unwrap()).len();
         }
-        let ((near, far), traffic) = (tokio::io::duplex(64 * 1024), RefCell::new(Vec::new()));
+        let (near, far) = tokio::io::duplex(64 * 1024);
+        let traffic = RefCell::new(Vec::new());
         let near = InspectWriter::new(near, |bytes| traffic.borrow_mut().push((true, bytes.len())));
         let far = InspectWriter::new(far, |bytes| traffic.borrow_mut().push((false, bytes.len())));
         let mut in_vain = FruitlessSyncs::new();
@@ -290,7 +292,8 @@ async fn a_comparison_that_is_cut_off_has_brought_records() {
         .await
         .unwrap();
     // Less than all ids and one message of records.
-    let ((near, far), bytes) = (tokio::io::duplex(64 * 1024), 140_000);
+    let (near, far) = tokio::io::duplex(64 * 1024);
+    let bytes = 140_000;
     let (reader, writer) = tokio::io::split(near);
     let near = tokio::io::join(tokio::io::AsyncReadExt::take(reader, bytes), writer);
     let mut in_vain = FruitlessSyncs::new();

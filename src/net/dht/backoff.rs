@@ -61,7 +61,9 @@ mod tests {
 
     #[test]
     fn concurrent_failures_count_once_and_the_list_is_bounded() {
-        let (mut backoff, peer, now) = (ServerBackoff::default(), PeerId::random(), time::now());
+        let mut backoff = ServerBackoff::default();
+        let peer = PeerId::random();
+        let now = time::now();
         (0..8).for_each(|_| backoff.failed(peer, now));
         let later = now + BACKOFF.base;
         assert!(backoff.skips(&peer, now) && !backoff.skips(&peer, later));

@@ -22,10 +22,12 @@ impl<R: Remote> Kademlia<R> {
     /// answered.
     pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
         let _disclosed = self.disclose(&peer.to_bytes());
-        let (mut addrs, mut answers) = (Vec::new(), 0);
+        let mut addrs = Vec::new();
+        let mut answers = 0;
         {
-            let ((to_dial, named), addrs, answers) =
-                (mpsc::channel(MAX_ADDRESSES), &mut addrs, &mut answers);
+            let (to_dial, named) = mpsc::channel(MAX_ADDRESSES);
+            let addrs = &mut addrs;
+            let answers = &mut answers;
             let on_answer = move |_, answer: &Message| {
                 *answers += 1;
                 let found = wire::peers(&answer.closer_peers).find(|(who, _)| *who == peer);

@@ -97,10 +97,8 @@ pub(super) async fn providers<R: Remote>(
         enough,
     };
     let Some(first) = dhts.first() else { return };
-    let (records, mut stored) = (
-        first.records.providers().of(key, time::unix_ms()),
-        Vec::new(),
-    );
+    let records = first.records.providers().of(key, time::unix_ms());
+    let mut stored = Vec::new();
     for (peer, addrs) in records {
         let mut record = ProviderRecord {
             peer,
@@ -145,7 +143,8 @@ async fn search<R: Remote>(
     stored: Vec<ProviderRecord>,
     found: &FoundProviders,
 ) {
-    let ((unknown, to_look_up), mut queued) = (mpsc::channel(MAX_PEER_LOOKUPS), HashSet::new());
+    let (unknown, to_look_up) = mpsc::channel(MAX_PEER_LOOKUPS);
+    let mut queued = HashSet::new();
     let mut on_provider = move |mut record: ProviderRecord| {
         if found.has(&record.peer) || record.peer == dht.local {
             return ControlFlow::Continue(());

@@ -16,7 +16,8 @@ pub(crate) fn message(data: &[u8]) {
     for key in [&b"/ipns/"[..], b"/pk/"] {
         let _ = values::validate(&[key, PEER].concat(), data, 0);
     }
-    let (mut stream, memory) = (data, wire::read_permits());
+    let mut stream = data;
+    let memory = wire::read_permits();
     let Ok(message) = block_on(wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &memory)) else {
         return;
     };

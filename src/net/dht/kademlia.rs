@@ -131,10 +131,8 @@ impl<R: Remote> Kademlia<R> {
     /// A DHT without servers; `diverse` limits how many of one IP network the routing table takes.
     pub(super) fn new(local: PeerId, remote: R, records: Arc<Records>, diverse: bool) -> Self {
         let table = Mutex::new(RoutingTable::new(&local, diverse));
-        let ((backoff, joined), provide_limits) = (
-            Default::default(),
-            ProvideLimits::new(remote.max_connections()),
-        );
+        let (backoff, joined) = Default::default();
+        let provide_limits = ProvideLimits::new(remote.max_connections());
         let provider_lookups = Semaphore::new(MAX_PROVIDER_LOOKUPS);
         Kademlia {
             local,

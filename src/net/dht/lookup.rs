@@ -201,7 +201,8 @@ mod tests {
         dead: &HashSet<PeerId>,
         alpha: usize,
     ) -> (usize, Vec<PeerId>) {
-        let (mut flying, mut asked) = (Vec::new(), 0);
+        let mut flying = Vec::new();
+        let mut asked = 0;
         loop {
             match lookup.next() {
                 LookupStep::Query(peer) => {

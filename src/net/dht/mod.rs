@@ -174,7 +174,9 @@ impl Dht {
     /// The channel closes with the search, after a minute at the latest; dropping it cancels the search.
     pub async fn find_providers(&self, key: &[u8], limit: usize) -> mpsc::Receiver<ProviderRecord> {
         let (found, receiver) = mpsc::channel(FOUND_QUEUE);
-        let (limits, dhts, key) = (self.limits.clone(), self.dhts.clone(), key.to_vec());
+        let limits = self.limits.clone();
+        let dhts = self.dhts.clone();
+        let key = key.to_vec();
         self.tasks.spawn("dht search", async move {
             let gone = found.clone();
             tokio::select! {
@@ -304,7 +306,8 @@ impl Dht {
     async fn look_up(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
         let mut searches: FuturesUnordered<_> =
             self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
-        let (mut found, mut answers) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut answers = 0;
         while (found.is_empty() || !self.peers.is_connected(&peer))
             && let Some((addrs, answered)) = searches.next().await
         {

@@ -89,7 +89,8 @@ impl<R: Remote> Kademlia<R> {
             return on_stored(at, stored.await);
         }
         order.sort_unstable();
-        let (bits, cut_off) = (self.area_bits(), AtomicBool::new(false));
+        let bits = self.area_bits();
+        let cut_off = AtomicBool::new(false);
         let areas: Vec<_> = order
             .chunk_by(|a, b| common_bits(&a.0, &b.0) >= bits)
             .map(|area| self.announce_area(area, keys, &cut_off, on_stored).boxed())

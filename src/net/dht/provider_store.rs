@@ -124,7 +124,8 @@ impl ProviderStore {
     ) -> (Self, ValueStore) {
         let mut records = ProviderStore::new(local, max);
         let mut values = ValueStore::new(records.pending_writes.clone());
-        let (now, mut after) = (time::unix_ms(), None::<Vec<u8>>);
+        let now = time::unix_ms();
+        let mut after = None::<Vec<u8>>;
         loop {
             let page = match store.load(after.as_deref(), PAGE_RECORDS) {
                 Ok(page) => page,
@@ -413,7 +414,8 @@ impl ProviderStore {
                 key.len()
             ));
         }
-        let (expires_ms, addrs) = (now_ms + TTL_MS, address::fitting(addrs));
+        let expires_ms = now_ms + TTL_MS;
+        let addrs = address::fitting(addrs);
         let row = [
             &expires_ms.to_be_bytes()[..],
             &wire::peer(provider, &addrs).encode_to_vec(),
@@ -484,7 +486,8 @@ mod tests {
     #[test]
     #[ignore = "slow; .ci/run slow runs it"]
     fn the_largest_provider_evicts_its_own_records() {
-        let (honest, greedy) = (PeerId::random(), PeerId::random());
+        let honest = PeerId::random();
+        let greedy = PeerId::random();
         let mut records = ProviderStore::new(PeerId::random(), 100);
         records.keep_from(b"honest", honest, Origin::default(), 1000);
         for i in 0..100_000u32 {
@@ -506,11 +509,9 @@ mod tests {
 
     #[test]
     fn records_persist_and_expire() {
-        let (local, other, store) = (
-            PeerId::random(),
-            PeerId::random(),
-            MemoryDhtStore::default(),
-        );
+        let local = PeerId::random();
+        let other = PeerId::random();
+        let store = MemoryDhtStore::default();
         let now = time::unix_ms();
         let mut records = ProviderStore::new(local, 100);
         records.add_own(b"mine", now);
@@ -543,7 +544,8 @@ mod tests {
             ip: Some(ip.into()),
             proven,
         };
-        let (honest, proven) = (PeerId::random(), PeerId::random());
+        let honest = PeerId::random();
+        let proven = PeerId::random();
         records.keep_from(b"key", honest, from([10, 0, 0, 1], false), 1000);
         records.keep_from(b"key", proven, from([10, 0, 0, 9], true), 1001);
         for i in 0..100 {

@@ -65,7 +65,8 @@ impl Dht {
         tried: &[Multiaddr],
         dial: impl Future<Output = Result<(), NetError>>,
     ) -> Result<(), NetError> {
-        let (mut dial, mut found) = (pin!(dial), pin!(self.find_moved(peer, tried)));
+        let mut dial = pin!(dial);
+        let mut found = pin!(self.find_moved(peer, tried));
         let dialled = match tokio::time::timeout(SLOW, &mut dial).await {
             Ok(dialled) => dialled,
             Err(_) => tokio::select! {

@@ -42,7 +42,8 @@ impl SweepOrder {
 
     /// Adds the CIDs of a page that get records. After an error the earlier pages are intact.
     pub(crate) fn push(&mut self, cids: &[Cid]) -> io::Result<()> {
-        let (mut slices, mut counts) = (vec![Vec::new(); SLICES], self.counts);
+        let mut slices = vec![Vec::new(); SLICES];
+        let mut counts = self.counts;
         for cid in cids.iter().filter(|cid| is_announced(cid)) {
             let slice = usize::from(kad_id(&cid.hash().to_bytes())[0]);
             if slice >= self.next {
@@ -74,7 +75,8 @@ impl SweepOrder {
 
     /// The next neighbouring CIDs.
     pub(crate) fn next_batch(&mut self) -> io::Result<Vec<Cid>> {
-        let (mut end, mut count) = (self.next, 0);
+        let mut end = self.next;
+        let mut count = 0;
         while end < SLICES && count < BATCH {
             count += self.counts[end];
             end += 1;
@@ -118,7 +120,8 @@ pub(super) mod tests {
 
     #[test]
     fn batches_have_each_cid_once_and_share_no_slice() {
-        let (dir, all) = (tempfile::tempdir().unwrap(), cids(0..4 * BATCH));
+        let dir = tempfile::tempdir().unwrap();
+        let all = cids(0..4 * BATCH);
         let mut order = SweepOrder::new(dir.path(), 3);
         all.chunks(5000).for_each(|page| order.push(page).unwrap());
         order
@@ -131,10 +134,8 @@ pub(super) mod tests {
         let mut left: HashSet<_> = all.iter().filter(|cid| slice(cid) >= 3).collect();
         while let Some(first) = order.next_slice() {
             assert_eq!(order.remaining(), left.len() as u64);
-            let (batch, last) = (
-                order.next_batch().unwrap(),
-                order.next_slice().map_or(255, |next| next - 1),
-            );
+            let batch = order.next_batch().unwrap();
+            let last = order.next_slice().map_or(255, |next| next - 1);
             assert!(
                 batch
                     .iter()
@@ -146,7 +147,8 @@ pub(super) mod tests {
 
     #[test]
     fn without_a_disk_the_pages_in_memory_stay() {
-        let (dir, page) = (tempfile::tempdir().unwrap(), cids(0..BATCH));
+        let dir = tempfile::tempdir().unwrap();
+        let page = cids(0..BATCH);
         let mut order = SweepOrder::new(&dir.path().join("missing"), 0);
         assert_eq!((0..9).take_while(|_| order.push(&page).is_ok()).count(), 3);
         let batches = std::iter::from_fn(|| {

@@ -92,7 +92,8 @@ impl RoutingTable {
     /// Adds a server that has just answered. False when its bucket is full of others that answer, or the table has
     /// enough servers of its IP network.
     pub(super) fn insert(&mut self, peer: PeerId, ip: Option<IpAddr>, now: Instant) -> bool {
-        let (position, network) = (kad_id(&peer.to_bytes()), ip.map(IpNetwork::from));
+        let position = kad_id(&peer.to_bytes());
+        let network = ip.map(IpNetwork::from);
         let limited = self.diverse && network.is_some();
         let alike = |entry: &&Entry| limited && entry.network == network && entry.peer != peer;
         let in_table = if limited {
@@ -236,8 +237,10 @@ mod tests {
 
     #[test]
     fn a_full_bucket_takes_new_servers_for_those_that_fail_only() {
-        let (local, now) = (PeerId::random(), time::now());
-        let (mut table, peers) = (RoutingTable::new(&local, false), far(&local, K + 2));
+        let local = PeerId::random();
+        let now = time::now();
+        let mut table = RoutingTable::new(&local, false);
+        let peers = far(&local, K + 2);
         assert_eq!(
             peers
                 .iter()
@@ -259,7 +262,8 @@ mod tests {
 
     #[test]
     fn after_an_outage_the_servers_are_still_known() {
-        let (local, now) = (PeerId::random(), time::now());
+        let local = PeerId::random();
+        let now = time::now();
         let mut table = RoutingTable::new(&local, false);
         let peers = far(&local, 5);
         peers[1..]
@@ -278,7 +282,8 @@ mod tests {
 
     #[test]
     fn one_ip_network_has_few_slots_of_the_public_table() {
-        let (local, now) = (PeerId::random(), time::now());
+        let local = PeerId::random();
+        let now = time::now();
         let ip = |last: u8| Some(IpAddr::from([198, 18, 0, last]));
         for (diverse, most) in [(true, MAX_OF_NETWORK), (false, 60)] {
             let mut table = RoutingTable::new(&local, diverse);

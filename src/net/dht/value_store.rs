@@ -145,14 +145,14 @@ mod tests {
 
     #[test]
     fn a_newer_value_replaces_an_older_one_and_is_restored() {
-        let (pending, keypair, now) = (
-            Arc::new(PendingWrites::default()),
-            Keypair::generate_ed25519(),
-            1_000_000,
-        );
+        let pending = Arc::new(PendingWrites::default());
+        let keypair = Keypair::generate_ed25519();
+        let now = 1_000_000;
         let mut values = ValueStore::new(pending.clone());
-        let ((key, first), (_, second)) = (record(&keypair, 1, UNTIL), record(&keypair, 2, UNTIL));
-        let (first, second) = (Bytes::from(first), Bytes::from(second));
+        let (key, first) = record(&keypair, 1, UNTIL);
+        let (_, second) = record(&keypair, 2, UNTIL);
+        let first = Bytes::from(first);
+        let second = Bytes::from(second);
         assert!(values.put(&key, &first, now).is_ok() && values.put(&key, &second, now).is_ok());
         assert_eq!(values.put(&key, &first, now), Err(ValueError::Old));
         assert_eq!(values.get(&key, now), Some(second.clone()));

@@ -55,7 +55,8 @@ pub(super) mod tests {
         sequence: u64,
         until: &str,
     ) -> (Vec<u8>, Vec<u8>) {
-        let (expires, ttl) = (until.parse().unwrap(), Duration::from_secs(60));
+        let expires = until.parse().unwrap();
+        let ttl = Duration::from_secs(60);
         let record = Record::sign(
             keypair,
             Draft {

@@ -113,12 +113,11 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
             "a DHT message of {len} bytes is over the limit of {limit}"
         )));
     }
-    let (mut bytes, mut permits) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut permits = Vec::new();
     while bytes.len() < len {
-        let (from, more) = (
-            bytes.len(),
-            bytes.len().max(PIECE_BYTES).min(len - bytes.len()),
-        );
+        let from = bytes.len();
+        let more = bytes.len().max(PIECE_BYTES).min(len - bytes.len());
         if from > 0 {
             permits.push(
                 read_permits
@@ -160,7 +159,8 @@ fn for_each_field<'a>(
 
 /// Copies an encoded peer with at most [`MAX_ADDRESSES`]; also returns whether it has any.
 fn truncated_peer(peer: &[u8]) -> io::Result<(Vec<u8>, bool)> {
-    let (mut out, mut addresses) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut addresses = 0;
     for_each_field(peer, |value, field| {
         let is_address = matches!(value, Some((ADDRESSES, _)));
         addresses += usize::from(is_address);
@@ -198,8 +198,10 @@ impl Sample {
 /// Copies an encoded message with a bounded number of peers. Decoding millions of tiny values would use many times the
 /// memory of their bytes.
 fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut out, mut closer) = (Vec::new(), Vec::new());
-    let (mut with_address, mut without) = (Sample::default(), Sample::default());
+    let mut out = Vec::new();
+    let mut closer = Vec::new();
+    let mut with_address = Sample::default();
+    let mut without = Sample::default();
     for_each_field(message, |value, field| {
         match value {
             Some((CLOSER_PEERS, peer)) if closer.len() < MAX_PEERS => {
@@ -312,10 +314,8 @@ mod tests {
             .unwrap(),
             small
         );
-        let (mut large, mut waiting) = (
-            &bytes[..],
-            std::task::Context::from_waker(std::task::Waker::noop()),
-        );
+        let mut large = &bytes[..];
+        let mut waiting = std::task::Context::from_waker(std::task::Waker::noop());
         let mut reading = std::pin::pin!(read(&mut large, MAX_ANSWER_BYTES, &memory));
         assert!(reading.as_mut().poll(&mut waiting).is_pending());
         drop(held);

@@ -94,7 +94,8 @@ impl Candidates {
         };
         let before = addrs.len();
         addrs.retain(|other| other != address);
-        let (removed, last) = (addrs.len() < before, addrs.is_empty());
+        let removed = addrs.len() < before;
+        let last = addrs.is_empty();
         if last {
             self.remove(peer);
         }
@@ -409,7 +410,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_answers_causes_few_dials() {
-        let (mut candidates, peer) = (Candidates::default(), PeerId::random());
+        let mut candidates = Candidates::default();
+        let peer = PeerId::random();
         candidates.start_second();
         // One peer in thousands of answers.
         let taken = (1..5000)
@@ -439,8 +441,10 @@ mod tests {
 
     #[test]
     fn peers_that_do_not_answer_or_expire_are_evicted() {
-        let (mut candidates, peer) = (Candidates::default(), PeerId::random());
-        let (tcp, quic) = (port(1), at("/ip4/192.168.1.9/udp/1/quic-v1"));
+        let mut candidates = Candidates::default();
+        let peer = PeerId::random();
+        let tcp = port(1);
+        let quic = at("/ip4/192.168.1.9/udp/1/quic-v1");
         assert!(candidates.add(peer, &quic) && candidates.add(peer, &tcp));
         for (failure, dialled) in [
             vec![tcp.clone()],
@@ -471,7 +475,8 @@ mod tests {
     /// libp2p reports a peer once, however often it answers.
     #[test]
     fn a_peer_that_was_given_up_is_dialled_again_while_it_is_announced() {
-        let (mut mdns, peer) = (Behaviour::new(PeerId::random(), false), PeerId::random());
+        let mut mdns = Behaviour::new(PeerId::random(), false);
+        let peer = PeerId::random();
         mdns.on_event(mdns::Event::Discovered(vec![(peer, port(1))]));
         let is_dialled_again = |mdns: &mut Behaviour| {
             (0..MAX_FAILURES).for_each(|_| drop(mdns.candidates.failed(&peer)));

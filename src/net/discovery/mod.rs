@@ -102,7 +102,8 @@ impl Discovery {
     }
 
     async fn bootstrap(self) {
-        let (mut tries, mut has_warned) = (0, false);
+        let mut tries = 0;
+        let mut has_warned = false;
         loop {
             let mut listed = self.bootstrap_peers();
             if !listed.is_empty() && self.dht.primary_servers() < ENOUGH_SERVERS {
@@ -207,7 +208,8 @@ impl Discovery {
     }
 
     async fn stay_connected(self, peer: PeerId) {
-        let (mut events, mut tries) = (self.peers.subscribe(), 0);
+        let mut events = self.peers.subscribe();
+        let mut tries = 0;
         loop {
             let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else {
                 return;

@@ -36,8 +36,9 @@ impl Dht {
     /// Announces this node under a key until the future is dropped, also after its address has changed.
     pub async fn stay_announced(&self, key: &[u8]) {
         let _disclosed = self.filter.disclose(key);
-        let (mut failures, mut moved, clock) =
-            (0, self.peers.address_changes(), WallClock::default());
+        let mut failures = 0;
+        let mut moved = self.peers.address_changes();
+        let clock = WallClock::default();
         loop {
             let wait = match self.provide(key).await {
                 Ok(()) => {
@@ -65,8 +66,8 @@ impl Dht {
         let _disclosed = self.filter.disclose(key);
         let searching = async {
             for tries in 1.. {
-                let (mut providers, mut found) =
-                    (self.find_providers(key, MAX_FOUND).await, Vec::new());
+                let mut providers = self.find_providers(key, MAX_FOUND).await;
+                let mut found = Vec::new();
                 while let Some(record) = providers.recv().await {
                     if record.peer != self.peers.local {
                         self.peers.hint_address(record.peer, record.addrs);

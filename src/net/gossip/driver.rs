@@ -247,7 +247,8 @@ impl Driver {
         else {
             return ignore(self, swarm, message_id);
         };
-        let (topic, queue) = (topic.clone(), queue.clone());
+        let topic = topic.clone();
+        let queue = queue.clone();
         let validation = |id| PendingValidation {
             message: Some((id, via)),
             validations: self.validations.clone(),

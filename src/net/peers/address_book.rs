@@ -133,11 +133,9 @@ impl AddressBook {
             own: Vec::new(),
             for_browsers: LruCache::new(MAX_BROWSER_PEERS),
         };
-        let (per_peer, policy, dialled) = (
-            per_peer.max(1),
-            profile.into(),
-            Mutex::new(LruCache::new(MAX_DIALLED)),
-        );
+        let per_peer = per_peer.max(1);
+        let policy = profile.into();
+        let dialled = Mutex::new(LruCache::new(MAX_DIALLED));
         AddressBook {
             inner: Mutex::new(inner),
             local,
@@ -391,7 +389,8 @@ impl AddressBook {
             .into_iter()
             .partition(|entry| entry.source >= AddressSource::Proven);
         claimed.sort_by_key(|entry| (entry.failures, entry.source == AddressSource::ThirdParty));
-        let (mut verified, mut claimed) = (verified.into_iter(), claimed.into_iter());
+        let mut verified = verified.into_iter();
+        let mut claimed = claimed.into_iter();
         let interleaved = std::iter::from_fn(|| match (verified.next(), claimed.next()) {
             (None, None) => None,
             both => Some([both.0, both.1]),
@@ -414,11 +413,10 @@ mod tests {
 
     #[test]
     fn public_addresses_named_by_other_peers_are_not_dialled() {
-        let (book, peer) = (
-            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
-            PeerId::random(),
-        );
-        let (public, private) = (at("/ip4/8.8.8.8/tcp/1"), at("/ip4/10.0.0.1/tcp/1"));
+        let book = AddressBook::new(PeerId::random(), 10, 4, Profile::Local);
+        let peer = PeerId::random();
+        let public = at("/ip4/8.8.8.8/tcp/1");
+        let private = at("/ip4/10.0.0.1/tcp/1");
         book.learn(
             peer,
             &[public.clone(), private.clone()],
@@ -433,10 +431,8 @@ mod tests {
 
     #[test]
     fn identify_replaces_third_party_addresses_and_failures_rank_last() {
-        let (book, peer) = (
-            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
-            PeerId::random(),
-        );
+        let book = AddressBook::new(PeerId::random(), 10, 4, Profile::Local);
+        let peer = PeerId::random();
         let ports: Vec<_> = (1..=3)
             .map(|port| at(&format!("/ip4/127.0.0.1/tcp/{port}")))
             .collect();
@@ -458,11 +454,9 @@ mod tests {
 
     #[test]
     fn two_peers_may_use_the_same_relay() {
-        let (book, peer, relay) = (
-            AddressBook::new(PeerId::random(), 10, 4, Profile::Public),
-            PeerId::random(),
-            PeerId::random(),
-        );
+        let book = AddressBook::new(PeerId::random(), 10, 4, Profile::Public);
+        let peer = PeerId::random();
+        let relay = PeerId::random();
         let circuit = at(&format!("/ip4/8.8.8.8/tcp/1/p2p/{relay}/p2p-circuit"));
         book.set_own(vec![circuit.clone(), at("/ip4/10.0.0.1/tcp/1")]);
         assert!(
@@ -475,11 +469,10 @@ mod tests {
 
     #[test]
     fn expired_addresses_are_removed_unless_trusted() {
-        let (book, peer) = (
-            AddressBook::new(PeerId::random(), 10, 4, Profile::Local),
-            PeerId::random(),
-        );
-        let (found, given) = (at("/ip4/10.0.0.1/tcp/1"), at("/ip4/10.0.0.1/tcp/2"));
+        let book = AddressBook::new(PeerId::random(), 10, 4, Profile::Local);
+        let peer = PeerId::random();
+        let found = at("/ip4/10.0.0.1/tcp/1");
+        let given = at("/ip4/10.0.0.1/tcp/2");
         book.learn(peer, &[found.clone(), given.clone()], AddressSource::Mdns);
         book.learn(peer, std::slice::from_ref(&given), AddressSource::Operator);
         assert_eq!(book.addresses_of(&peer), vec![given.clone(), found.clone()]);
@@ -515,7 +508,8 @@ mod tests {
     fn claimed_addresses_evict_neither_trusted_nor_proven_ones() {
         let book = AddressBook::new(PeerId::random(), 3, 4, Profile::Local);
         let port = |port: u16| at(&format!("/ip4/10.0.0.1/tcp/{port}"));
-        let (trusted, proven) = (PeerId::random(), PeerId::random());
+        let trusted = PeerId::random();
+        let proven = PeerId::random();
         book.learn(trusted, &[port(1)], AddressSource::Operator);
         book.succeeded(proven, &port(2));
         for (peer, good) in [(trusted, port(1)), (proven, port(2))] {

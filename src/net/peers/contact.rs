@@ -8,7 +8,8 @@ use crate::base::Multiaddr;
 impl Peers {
     /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the operator has named.
     pub(crate) fn may_contact(&self, ip: IpAddr, is_named: bool) -> bool {
-        let (book, address) = (&self.dialer.book, Multiaddr::from(ip));
+        let book = &self.dialer.book;
+        let address = Multiaddr::from(ip);
         if is_named {
             !book.filters.deny(&address)
         } else {

@@ -120,8 +120,9 @@ impl Dialer {
             stages.push(Vec::new());
         }
         let attempt = async {
-            let (mut stages, mut running, mut first) =
-                (stages.into_iter(), FuturesUnordered::new(), None);
+            let mut stages = stages.into_iter();
+            let mut running = FuturesUnordered::new();
+            let mut first = None;
             loop {
                 running.extend(
                     stages
@@ -229,7 +230,8 @@ mod tests {
             ["tcp/1", "udp/1/quic-v1"]
                 .map(|port| format!("/ip4/{host}/{port}").parse::<Multiaddr>().unwrap())
         };
-        let ([near_tcp, near_quic], [far_tcp, far_quic]) = (at("10.0.0.1"), at("198.51.100.1"));
+        let [near_tcp, near_quic] = at("10.0.0.1");
+        let [far_tcp, far_quic] = at("198.51.100.1");
         let all = vec![
             far_tcp.clone(),
             far_quic.clone(),

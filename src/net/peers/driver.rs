@@ -431,7 +431,8 @@ mod tests {
 
     #[test]
     fn a_peer_that_came_through_a_relay_has_the_address_of_the_relay() {
-        let (relay, peer) = (PeerId::random(), PeerId::random());
+        let relay = PeerId::random();
+        let peer = PeerId::random();
         let local_addr: Multiaddr = format!("/ip4/198.18.0.1/tcp/4001/p2p/{relay}/p2p-circuit")
             .parse()
             .unwrap();

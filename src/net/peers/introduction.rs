@@ -53,7 +53,8 @@ impl Reports {
 
     /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no receiver or its queue is full.
     fn report(&self, peer: PeerId) -> Option<CancellationToken> {
-        let (mut inner, now) = (self.inner(), time::now());
+        let mut inner = self.inner();
+        let now = time::now();
         inner
             .recent
             .retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
@@ -244,11 +245,9 @@ mod tests {
         ];
         let [outer_tcp, outer_quic] =
             ["/ip4/198.51.100.1/tcp/1", "/ip4/198.51.100.1/udp/1/quic-v1"];
-        let (own, far, seen) = (
-            [host, tcp, quic],
-            "/ip4/203.0.113.1/tcp/7",
-            "/ip4/198.51.100.1/tcp/9",
-        );
+        let own = [host, tcp, quic];
+        let far = "/ip4/203.0.113.1/tcp/7";
+        let seen = "/ip4/198.51.100.1/tcp/9";
         assert_eq!(told_to(far, seen, &own), [outer_tcp, outer_quic]);
         assert_eq!(
             told_to("/ip4/198.51.100.1/tcp/8", seen, &own),
@@ -281,8 +280,9 @@ mod tests {
 
     #[test]
     fn a_peer_is_reported_once_for_all_who_want_it() {
-        let (reports, peer, (queue, mut receiver)) =
-            (Reports::default(), PeerId::random(), mpsc::channel(2));
+        let reports = Reports::default();
+        let peer = PeerId::random();
+        let (queue, mut receiver) = mpsc::channel(2);
         assert!(reports.report(peer).is_none());
         reports.inner().queue = Some(queue);
         let waiting = [reports.report(peer).unwrap(), reports.report(peer).unwrap()];

@@ -266,7 +266,8 @@ fn decode(key: &[u8], value: &[u8], now: Instant) -> Option<(PeerId, SavedPeer)>
         rest = more;
     }
     let good = rest.is_empty() && (1..=MAX_ADDRESSES).contains(&addrs.len());
-    let (last_ms, successes) = (u64::from_be_bytes(*last_ms), u32::from_be_bytes(*successes));
+    let last_ms = u64::from_be_bytes(*last_ms);
+    let successes = u32::from_be_bytes(*successes);
     let known = SavedPeer {
         addrs,
         last_ms,
@@ -288,12 +289,15 @@ mod tests {
 
     #[test]
     fn rows_round_trip_unless_old_or_damaged() {
-        let (mut before, peer, now) = (SavedPeers::default(), PeerId::random(), time::now());
+        let mut before = SavedPeers::default();
+        let peer = PeerId::random();
+        let now = time::now();
         before.record_success(peer, at(1), MAX_AGE_MS, now);
         let row = before
             .record_success(peer, (at(2).0, true), MAX_AGE_MS, now)
             .remove(0);
-        let (key, value) = (row.0, row.1.unwrap());
+        let key = row.0;
+        let value = row.1.unwrap();
         assert!(
             before
                 .record_success(peer, (at(2).0, true), MAX_AGE_MS + 1, now)
@@ -324,7 +328,9 @@ mod tests {
 
     #[test]
     fn peers_with_more_successes_are_evicted_last() {
-        let (mut known, old, trusted) = (SavedPeers::default(), PeerId::random(), PeerId::random());
+        let mut known = SavedPeers::default();
+        let old = PeerId::random();
+        let trusted = PeerId::random();
         let now = time::now();
         known.record_success(old, at(1), COUNT_INTERVAL_MS, now);
         known.record_success(old, at(1), 3 * COUNT_INTERVAL_MS, now);
@@ -343,7 +349,8 @@ mod tests {
 
     #[test]
     fn unreachable_peers_are_dialled_with_backoff_until_enough_are_connected() {
-        let (mut known, now) = (SavedPeers::default(), time::now());
+        let mut known = SavedPeers::default();
+        let now = time::now();
         let peers: Vec<_> = (0..6).map(|_| PeerId::random()).collect();
         peers
             .iter()

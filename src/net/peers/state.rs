@@ -73,7 +73,8 @@ pub(in super::super) struct SwarmState {
 
 impl SwarmState {
     pub(in super::super) fn new() -> Self {
-        let (events, external_changes) = (broadcast::channel(EVENT_QUEUE).0, watch::Sender::new(0));
+        let events = broadcast::channel(EVENT_QUEUE).0;
+        let external_changes = watch::Sender::new(0);
         SwarmState {
             inner: Mutex::default(),
             events,

@@ -27,11 +27,9 @@ fn saved_peers(store: &MemoryDhtStore) -> Vec<Vec<u8>> {
 
 #[tokio::test]
 async fn a_restarted_node_reconnects_to_saved_peers() {
-    let (own, store, others) = (
-        options(),
-        Arc::new(MemoryDhtStore::default()),
-        Arc::new(MemoryDhtStore::default()),
-    );
+    let own = options();
+    let store = Arc::new(MemoryDhtStore::default());
+    let others = Arc::new(MemoryDhtStore::default());
     let other = Node::with(options(), others.clone()).await;
     let node = Node::with(own.clone(), store.clone()).await;
     node.meet(&other).await;
@@ -55,16 +53,15 @@ async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
         kad_protocol: "/test/kad/1.0.0".into(),
         ..options()
     };
-    let (own, store) = (options(), Arc::new(MemoryDhtStore::default()));
+    let own = options();
+    let store = Arc::new(MemoryDhtStore::default());
     let start = async |bootstrap| {
-        let (tasks, connectivity) = (
-            Tasks::new(),
-            Connectivity {
-                profile: Profile::Server,
-                bootstrap,
-                ..Default::default()
-            },
-        );
+        let tasks = Tasks::new();
+        let connectivity = Connectivity {
+            profile: Profile::Server,
+            bootstrap,
+            ..Default::default()
+        };
         Node {
             net: Net::start_with(own.clone(), connectivity, store.clone(), &tasks)
                 .await
@@ -87,8 +84,10 @@ async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
 
 #[tokio::test]
 async fn connections_to_a_peer_that_has_ended_are_refused() {
-    let (node, other) = (Node::new().await, Node::new().await);
-    let (peers, limit) = (node.net.peers(), Duration::from_secs(30));
+    let node = Node::new().await;
+    let other = Node::new().await;
+    let peers = node.net.peers();
+    let limit = Duration::from_secs(30);
     peers.add_address(other.id(), other.net.peers().listen_addrs());
     assert!(!peers.refuses(&other.id(), limit).await);
     assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
@@ -100,11 +99,10 @@ async fn connections_to_a_peer_that_has_ended_are_refused() {
 
 #[tokio::test]
 async fn the_routing_table_refills_after_an_outage() {
-    let (mut far, store) = (options(), Arc::new(MemoryDhtStore::default()));
-    let (node, other) = (
-        Node::new().await,
-        Node::with(far.clone(), store.clone()).await,
-    );
+    let mut far = options();
+    let store = Arc::new(MemoryDhtStore::default());
+    let node = Node::new().await;
+    let other = Node::with(far.clone(), store.clone()).await;
     node.meet(&other).await;
     far.listen = other.net.peers().listen_addrs();
     let mut events = node.net.peers().subscribe();
@@ -125,7 +123,8 @@ async fn the_routing_table_refills_after_an_outage() {
 
 #[tokio::test]
 async fn a_node_with_many_saved_peers_reconnects_after_an_outage() {
-    let (node, mut others) = (Node::new().await, Vec::new());
+    let node = Node::new().await;
+    let mut others = Vec::new();
     for _ in 0..6 {
         let mut far = options();
         let other = Node::with(far.clone(), Arc::new(MemoryDhtStore::default())).await;
@@ -145,9 +144,11 @@ async fn a_node_with_many_saved_peers_reconnects_after_an_outage() {
 
 #[tokio::test]
 async fn an_inbound_peer_is_saved_once_its_address_is_verified() {
-    let (mut patient, store) = (options(), Arc::new(MemoryDhtStore::default()));
+    let mut patient = options();
+    let store = Arc::new(MemoryDhtStore::default());
     patient.limits.idle_timeout = Duration::from_millis(300);
-    let (node, other) = (Node::with(patient, store.clone()).await, Node::new().await);
+    let node = Node::with(patient, store.clone()).await;
+    let other = Node::new().await;
     let mut events = node.net.peers().subscribe();
     soon("connect", other.net.peers().connect(node.address()))
         .await
@@ -169,7 +170,8 @@ async fn idle_connections_are_trimmed_for_new_ones() {
     };
     let node = new(16).await;
     node.echo(&[ECHO], Class::Bulk, 64);
-    let (protected, busy) = (new(64).await, new(64).await);
+    let protected = new(64).await;
+    let busy = new(64).await;
     node.net.peers().protect(protected.id(), "test");
     soon("connect", protected.net.peers().connect(node.address()))
         .await

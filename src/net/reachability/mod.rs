@@ -274,7 +274,8 @@ impl Driver {
     }
 
     fn tested(&self, event: &autonat::Event) {
-        let (address, reached) = (address::split(&event.tested_addr).0, event.result.is_ok());
+        let address = address::split(&event.tested_addr).0;
+        let reached = event.result.is_ok();
         // A peer connected through a relay sees no address of this node.
         if address::ip(&address).is_none() || address::is_relayed(&address) {
             return;

@@ -240,7 +240,8 @@ mod tests {
         let address = socket.local_addr().unwrap();
         #[allow(clippy::disallowed_methods)]
         tokio::spawn(async move {
-            let (mut buffer, mut nonce) = ([0; MAX_ANSWER], None);
+            let mut buffer = [0; MAX_ANSWER];
+            let mut nonce = None;
             while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                 let request = &buffer[..length];
                 let answer = match request[..2] {

@@ -194,7 +194,8 @@ mod tests {
 
     #[test]
     fn the_latest_connection_is_the_one_that_new_streams_use() {
-        let (mut table, peer) = (ConnectionTable::default(), peer());
+        let mut table = ConnectionTable::default();
+        let peer = peer();
         for (id, relayed) in [(1, false), (2, false), (3, true)] {
             table.insert(peer, id, false, relayed, id);
             table.accepted(&peer, id, Class::Bulk);
@@ -205,7 +206,8 @@ mod tests {
 
     #[test]
     fn a_second_class_dials_a_second_connection() {
-        let (mut table, p) = (ConnectionTable::default(), peer());
+        let mut table = ConnectionTable::default();
+        let p = peer();
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::Dial);
         table.insert(p, 1, true, false, 1);
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::Use(1));
@@ -221,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_relayed_connection_is_used_only_without_a_direct_one() {
-        let (mut table, p) = (ConnectionTable::default(), peer());
+        let mut table = ConnectionTable::default();
+        let p = peer();
         table.insert(p, 1, true, true, 1);
         assert_eq!(
             (table.pick(&p, Some(Class::Control)), table.pick(&p, None)),
@@ -238,7 +241,8 @@ mod tests {
 
     #[test]
     fn a_stream_without_class_assigns_none_and_avoids_control() {
-        let (mut table, p) = (ConnectionTable::default(), peer());
+        let mut table = ConnectionTable::default();
+        let p = peer();
         table.insert(p, 1, true, false, 1);
         assert_eq!(table.pick(&p, None), Pick::Use(1));
         assert_eq!(table.classes(&p), vec![None]);
@@ -249,11 +253,9 @@ mod tests {
 
     #[test]
     fn both_sides_agree_when_opening_different_classes_concurrently() {
-        let (mut dialer, mut listener, p) = (
-            ConnectionTable::default(),
-            ConnectionTable::default(),
-            peer(),
-        );
+        let mut dialer = ConnectionTable::default();
+        let mut listener = ConnectionTable::default();
+        let p = peer();
         dialer.insert(p, 1, true, false, 1);
         listener.insert(p, 1, false, false, 1);
         assert_eq!(dialer.pick(&p, Some(Class::Control)), Pick::Use(1));

@@ -58,10 +58,8 @@ pub(super) fn surplus<K: Copy + Eq>(
         .iter()
         .filter(|connection| !connection.dialled)
         .count();
-    let (mut inbound, mut all) = (
-        inbound.saturating_sub(target.inbound),
-        connections.len().saturating_sub(target.all),
-    );
+    let mut inbound = inbound.saturating_sub(target.inbound);
+    let mut all = connections.len().saturating_sub(target.all);
     if (inbound, all) == (0, 0) {
         return Vec::new();
     }

@@ -17,7 +17,8 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
         };
         Node::connected(NetOptions::new(Keypair::generate_ed25519()), connectivity).await
     };
-    let (a, b) = (node(Some(key("0a"))).await, node(Some(key("0a"))).await);
+    let a = node(Some(key("0a"))).await;
+    let b = node(Some(key("0a"))).await;
     b.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
     let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
@@ -29,10 +30,8 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
         b"private"
     );
     for other in [node(Some(key("0b"))).await, node(None).await] {
-        let (to, from) = (
-            other.net.peers().connect(a.address()),
-            a.net.peers().connect(other.address()),
-        );
+        let to = other.net.peers().connect(a.address());
+        let from = a.net.peers().connect(other.address());
         let (to, from) = soon("connect", futures::future::join(to, from)).await;
         assert!(to.is_err() && from.unwrap_err().to_string().contains("swarm key"));
     }
@@ -57,10 +56,8 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
 async fn streams_work_over_websocket() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen = vec!["/ip4/127.0.0.1/tcp/0/ws".parse().unwrap()];
-    let (a, b) = (
-        Node::new().await,
-        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
-    );
+    let a = Node::new().await;
+    let b = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     b.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
     assert!(
@@ -100,10 +97,8 @@ async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
         listen: listen.clone(),
         ..NetOptions::new(Keypair::generate_ed25519())
     };
-    let (a, b) = (
-        Node::connected(options(), connectivity.clone()).await,
-        Node::connected(options(), connectivity).await,
-    );
+    let a = Node::connected(options(), connectivity.clone()).await;
+    let b = Node::connected(options(), connectivity).await;
     b.echo(&[ECHO], Class::Bulk, 4);
     soon("connect", a.net.peers().connect(by_name(&b)))
         .await
@@ -142,7 +137,8 @@ async fn proxy(from: [u8; 4], to: &Node) -> Multiaddr {
         listener.local_addr().unwrap().port(),
         to.id()
     );
-    let (target, tasks) = (to.address(), to.tasks.clone());
+    let target = to.address();
+    let tasks = to.tasks.clone();
     to.tasks.spawn("proxy", async move {
         while let Ok((mut near, _)) = listener.accept().await {
             let mut far = socket_from(from, &target).await;
@@ -180,10 +176,8 @@ async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
     for _ in 0..40 {
         stalled.push(socket_from([127, 0, 0, 2], &server.address()).await);
     }
-    let (crowded, other) = (
-        proxy([127, 0, 0, 3], &server).await,
-        proxy([127, 0, 0, 4], &server).await,
-    );
+    let crowded = proxy([127, 0, 0, 3], &server).await;
+    let other = proxy([127, 0, 0, 4], &server).await;
     let mut nodes = Vec::new();
     for (address, protected, served) in [
         (&crowded, false, true),
@@ -211,11 +205,9 @@ async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
 #[tokio::test]
 async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it() {
     use libp2p::swarm::{ConnectionId, NetworkBehaviour};
-    let (options, tasks, limit) = (
-        NetOptions::new(Keypair::generate_ed25519()),
-        Tasks::new(),
-        Duration::from_secs(1),
-    );
+    let options = NetOptions::new(Keypair::generate_ed25519());
+    let tasks = Tasks::new();
+    let limit = Duration::from_secs(1);
     let connectivity = Connectivity {
         connections_per_address: Some(0),
         ..Connectivity::default()
@@ -226,7 +218,8 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
         1,
         connectivity.profile,
     ));
-    let (commands, state) = (mpsc::channel(1).0, Arc::new(SwarmState::new()));
+    let commands = mpsc::channel(1).0;
+    let state = Arc::new(SwarmState::new());
     let dialer = Dialer {
         commands,
         book: book.clone(),
@@ -234,10 +227,8 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
         limit,
         has_swarm_key: false,
     };
-    let (streams, mut registry) = (
-        Streams::new(1, limit, &connectivity, dialer).1,
-        Registry::default(),
-    );
+    let streams = Streams::new(1, limit, &connectivity, dialer).1;
+    let mut registry = Registry::default();
     let gossip = gossip::build(
         &options.keypair,
         gossip::MessageFilter::new(1),
@@ -256,10 +247,8 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
         &tasks,
     )
     .unwrap();
-    let (id, from) = (
-        ConnectionId::new_unchecked(1),
-        "/ip4/192.168.1.9/tcp/1".parse().unwrap(),
-    );
+    let id = ConnectionId::new_unchecked(1);
+    let from = "/ip4/192.168.1.9/tcp/1".parse().unwrap();
     assert!(
         swarm
             .behaviour_mut()
@@ -347,12 +336,11 @@ async fn bulk_streams_keep_to_their_rate() {
 
 #[tokio::test]
 async fn filtered_addresses_are_neither_dialled_nor_accepted() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     a.meet(&b).await;
-    let (filter, mut events): (AddressFilter, _) = (
-        "/ip4/127.0.0.0/ipcidr/8".parse().unwrap(),
-        b.net.peers().subscribe(),
-    );
+    let filter: AddressFilter = "/ip4/127.0.0.0/ipcidr/8".parse().unwrap();
+    let mut events = b.net.peers().subscribe();
     assert!(b.net.peers().add_filter(filter.clone()));
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
     let error = soon("connect", b.net.peers().connect(a.address()))
@@ -373,7 +361,8 @@ async fn filtered_addresses_are_neither_dialled_nor_accepted() {
 
 #[tokio::test]
 async fn a_new_filter_closes_connections_that_were_dialled_by_name() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let mut events = b.net.peers().subscribe();
     soon("connect", b.net.peers().connect(by_name(&a)))
         .await
@@ -449,7 +438,8 @@ async fn filters_and_the_profile_apply_to_what_a_name_resolves_to() {
 
 #[tokio::test]
 async fn a_peer_to_stay_connected_to_is_dialled_again() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let mut events = b.net.peers().subscribe();
     a.net.discovery().add_peering(&b.address()).unwrap();
     for _ in 0..2 {
@@ -465,8 +455,10 @@ async fn a_peer_to_stay_connected_to_is_dialled_again() {
 
 #[tokio::test]
 async fn a_peer_that_refuses_after_the_handshake_is_dialled_with_pauses() {
-    let (a, b) = (Node::new().await, Node::new().await);
-    let (mut events, started) = (a.net.peers().subscribe(), crate::base::time::now());
+    let a = Node::new().await;
+    let b = Node::new().await;
+    let mut events = a.net.peers().subscribe();
+    let started = crate::base::time::now();
     b.net.peers().block(a.id());
     a.net.discovery().add_peering(&b.address()).unwrap();
     for _ in 0..3 {
@@ -487,12 +479,10 @@ async fn a_peer_that_has_moved_is_found_through_the_dht() {
         ..NetOptions::new(Keypair::generate_ed25519())
     };
     let start = |options| Node::with(options, Arc::new(MemoryDhtStore::default()));
-    let (moving, server, asking, peering) = (
-        client(),
-        Node::new().await,
-        start(client()).await,
-        start(client()).await,
-    );
+    let moving = client();
+    let server = Node::new().await;
+    let asking = start(client()).await;
+    let peering = start(client()).await;
     let before = start(moving.clone()).await;
     let old = before.address();
     assert!(before.tasks.shutdown(Duration::from_secs(30)).await);
@@ -528,12 +518,10 @@ async fn nodes_with_the_same_meeting_point_find_each_other() {
         options.kad_server = false;
         Node::connected(options, connectivity).await
     };
-    let (a, b, other, between) = (
-        node("library").await,
-        node("library").await,
-        node("elsewhere").await,
-        Node::new().await,
-    );
+    let a = node("library").await;
+    let b = node("library").await;
+    let other = node("elsewhere").await;
+    let between = Node::new().await;
     let mut events = a.net.peers().subscribe();
     for node in [&a, &b, &other] {
         node.meet(&between).await;

@@ -164,7 +164,8 @@ async fn announcements_of_a_busy_topic_fit_the_default_limit_of_other_peers() {
 
 #[tokio::test]
 async fn long_announcements_of_other_peers_are_followed() {
-    let ((node, mut reader), author) = (subscriber().await, Node::new().await);
+    let (node, mut reader) = subscriber().await;
+    let author = Node::new().await;
     let mut outsider = Outsider::new(&mut ConfigBuilder::default(), &[&node, &author]).await;
     outsider.refuse(&node).await;
     publish(&author, MANY, 1).await;
@@ -173,7 +174,8 @@ async fn long_announcements_of_other_peers_are_followed() {
 
 #[tokio::test]
 async fn an_unanswered_request_expires_and_is_repeated() {
-    let ((node, _reader), author) = (subscriber().await, Node::new().await);
+    let (node, _reader) = subscriber().await;
+    let author = Node::new().await;
     let mut silent = Outsider::new(
         ConfigBuilder::default().gossip_retransimission(0),
         &[&node, &author],
@@ -235,7 +237,8 @@ async fn messages_arrive_behind_oversized_ones() {
 
 #[tokio::test]
 async fn a_stream_is_read_on_after_a_malformed_frame() {
-    let (node, peer) = (Node::new().await, Node::new().await);
+    let node = Node::new().await;
+    let peer = Node::new().await;
     peer.meet(&node).await;
     let (_, mut stream) = peer
         .net
@@ -243,7 +246,8 @@ async fn a_stream_is_read_on_after_a_malformed_frame() {
         .open(node.id(), &["/meshsub/1.1.0"], Class::Bulk)
         .await
         .unwrap();
-    let (malformed, subscription) = (b"\x02\xff\xff", b"\x0a\x0a\x08\x08\x01\x12\x04news");
+    let malformed = b"\x02\xff\xff";
+    let subscription = b"\x0a\x0a\x08\x08\x01\x12\x04news";
     stream
         .write_all(&[&malformed[..], subscription].concat())
         .await

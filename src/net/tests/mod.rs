@@ -41,7 +41,8 @@ impl Node {
     }
 
     pub(super) async fn connected(options: NetOptions, connectivity: Connectivity) -> Node {
-        let (tasks, records) = (Tasks::new(), Arc::new(MemoryDhtStore::default()));
+        let tasks = Tasks::new();
+        let records = Arc::new(MemoryDhtStore::default());
         let net = soon(
             "start",
             Net::start_with(options, connectivity, records, &tasks),
@@ -72,7 +73,8 @@ impl Node {
 
     /// Connects, and waits until both nodes have received the other's identify message.
     pub(super) async fn meet(&self, other: &Node) {
-        let (mut mine, mut theirs) = (self.net.peers().subscribe(), other.net.peers().subscribe());
+        let mut mine = self.net.peers().subscribe();
+        let mut theirs = other.net.peers().subscribe();
         soon("connect", self.net.peers().connect(other.address()))
             .await
             .unwrap();
@@ -122,7 +124,8 @@ pub(super) async fn ask(stream: &mut Stream, bytes: &[u8]) -> std::io::Result<Ve
 
 #[tokio::test]
 async fn peers_connect_identify_and_disconnect() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     a.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
     let info = &b.net.peers().connected()[0];
@@ -171,7 +174,9 @@ async fn peers_connect_identify_and_disconnect() {
 
 #[tokio::test]
 async fn wrong_and_unreachable_addresses_return_specific_errors() {
-    let (a, b, c) = (Node::new().await, Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
+    let c = Node::new().await;
     let bare = b.net.peers().listen_addrs()[0].clone();
     assert_eq!(
         soon("connect", a.net.peers().connect(bare.clone()))
@@ -280,7 +285,8 @@ async fn one_port_serves_ipv4_and_ipv6() {
 
 #[tokio::test]
 async fn a_blocked_peer_is_refused() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     a.meet(&b).await;
     let mut events = b.net.peers().subscribe();
     b.net.peers().block(a.id());
@@ -297,12 +303,14 @@ async fn a_blocked_peer_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_opens_lose_no_stream() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     b.echo(&[ECHO], Class::Bulk, 64);
     a.net.peers().add_address(b.id(), vec![b.address()]);
     for round in 0..8u8 {
         let asks = (0..16u8).map(|i| {
-            let (streams, peer) = (a.net.streams().clone(), b.id());
+            let streams = a.net.streams().clone();
+            let peer = b.id();
             async move {
                 let (name, mut stream) = streams.open(peer, &[ECHO], Class::Bulk).await.unwrap();
                 assert_eq!(name, ECHO);
@@ -319,7 +327,8 @@ async fn concurrent_opens_lose_no_stream() {
 
 #[tokio::test]
 async fn protocols_are_negotiated_in_order_and_can_be_added_later() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     a.meet(&b).await;
     let open = |names: &'static [&'static str]| a.net.streams().open(b.id(), names, Class::Bulk);
     let error = soon("open", open(&[ECHO, OLD_ECHO])).await.unwrap_err();
@@ -339,7 +348,8 @@ async fn protocols_are_negotiated_in_order_and_can_be_added_later() {
 
 #[tokio::test]
 async fn a_full_queue_resets_inbound_streams() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let mut inbound = b.net.streams().accept(&[ECHO], Class::Bulk, 1);
     b.echo(&[URGENT], Class::Bulk, 4);
     a.meet(&b).await;
@@ -374,10 +384,8 @@ async fn a_full_queue_resets_inbound_streams() {
 async fn inbound_streams_of_one_connection_are_bounded() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.limits.inbound_streams_per_connection = 3;
-    let (a, b) = (
-        Node::new().await,
-        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
-    );
+    let a = Node::new().await;
+    let b = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     b.echo(&[ECHO], Class::Bulk, 64);
     a.meet(&b).await;
     let mut open = Vec::new();
@@ -399,7 +407,8 @@ async fn inbound_streams_of_one_connection_are_bounded() {
 
 #[tokio::test]
 async fn each_stream_class_has_its_own_connection() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     for node in [&a, &b] {
         node.echo(&[ECHO], Class::Bulk, 16);
         node.echo(&[URGENT], Class::Control, 16);
@@ -427,10 +436,8 @@ async fn each_stream_class_has_its_own_connection() {
 async fn stream_classes_share_a_connection_without_a_dialable_address() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen.clear();
-    let (a, b) = (
-        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
-        Node::new().await,
-    );
+    let a = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
+    let b = Node::new().await;
     a.echo(&[ECHO, URGENT], Class::Bulk, 16);
     a.meet(&b).await;
     for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
@@ -481,7 +488,8 @@ async fn an_idle_connection_is_closed_unless_its_peer_is_protected() {
     options.limits.idle_timeout = Duration::from_millis(50);
     let a = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     let mut events = a.net.peers().subscribe();
-    let (kept, other) = (bare_peer(&a.tasks).await, bare_peer(&a.tasks).await);
+    let kept = bare_peer(&a.tasks).await;
+    let other = bare_peer(&a.tasks).await;
     let kept_id = address::split(&kept).1.unwrap();
     a.net.peers().protect(kept_id, "test");
     soon("connect", a.net.peers().connect(kept)).await.unwrap();
@@ -500,7 +508,8 @@ async fn streams_and_peer_ids_work_over_quic() {
         options.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
         Node::with(options, Arc::new(MemoryDhtStore::default()))
     };
-    let (a, b) = (quic().await, quic().await);
+    let a = quic().await;
+    let b = quic().await;
     b.echo(&[ECHO], Class::Bulk, 16);
     b.echo(&[URGENT], Class::Control, 16);
     a.meet(&b).await;
@@ -557,7 +566,9 @@ async fn publish_until(
 
 #[tokio::test]
 async fn gossip_is_forwarded_only_after_validation() {
-    let (a, b, c) = (Node::new().await, Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
+    let c = Node::new().await;
     let mut at_b = b.net.gossip().subscribe("news", 64).await.unwrap();
     let mut at_c = c.net.gossip().subscribe("news", 64).await.unwrap();
     let again = b.net.gossip().subscribe("news", 64).await;
@@ -610,7 +621,8 @@ async fn gossip_is_forwarded_only_after_validation() {
 /// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
 #[tokio::test]
 async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscriptions() {
-    let (subscriber, key) = (Node::new().await, Keypair::generate_ed25519());
+    let subscriber = Node::new().await;
+    let key = Keypair::generate_ed25519();
     let mut news = subscriber.net.gossip().subscribe("news", 64).await.unwrap();
     let start = || {
         Node::with(
@@ -618,7 +630,8 @@ async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscr
             Arc::new(MemoryDhtStore::default()),
         )
     };
-    let (former, restarted) = (start().await, start().await);
+    let former = start().await;
+    let restarted = start().await;
     former.meet(&subscriber).await;
     publish_until(&former, "news", "before", &mut news).await;
     restarted.meet(&subscriber).await;
@@ -632,7 +645,8 @@ async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscr
 
 #[tokio::test]
 async fn gossip_for_a_full_queue_is_ignored_and_counted() {
-    let (a, b) = (Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
     let mut at_b = b.net.gossip().subscribe("flood", 1).await.unwrap();
     a.meet(&b).await;
     publish_until(&a, "flood", "first", &mut at_b)
@@ -672,7 +686,9 @@ async fn inbound_connections_leave_capacity_for_outbound_ones() {
 
 #[tokio::test]
 async fn provider_records_name_the_peer_that_returned_them() {
-    let (a, b, c) = (Node::new().await, Node::new().await, Node::new().await);
+    let a = Node::new().await;
+    let b = Node::new().await;
+    let c = Node::new().await;
     let key = b"\x12\x20 a multihash of thirty-two bytes";
     a.meet(&b).await;
     c.meet(&b).await;
@@ -713,18 +729,16 @@ async fn provider_records_name_the_peer_that_returned_them() {
 async fn a_dht_client_provides_and_finds_but_does_not_serve() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.kad_server = false;
-    let (a, b, c) = (
-        Node::with(options.clone(), Arc::new(MemoryDhtStore::default())).await,
-        Node::new().await,
-        Node::with(
-            NetOptions {
-                keypair: Keypair::generate_ed25519(),
-                ..options
-            },
-            Arc::new(MemoryDhtStore::default()),
-        )
-        .await,
-    );
+    let a = Node::with(options.clone(), Arc::new(MemoryDhtStore::default())).await;
+    let b = Node::new().await;
+    let c = Node::with(
+        NetOptions {
+            keypair: Keypair::generate_ed25519(),
+            ..options
+        },
+        Arc::new(MemoryDhtStore::default()),
+    )
+    .await;
     let lonely = a.net.dht().provide(b"key").await;
     assert!(matches!(lonely, Err(NetError::NoPeers { .. })));
     assert!(matches!(
@@ -752,10 +766,8 @@ async fn a_dht_client_provides_and_finds_but_does_not_serve() {
 #[tokio::test]
 async fn records_survive_a_restart() {
     let store = Arc::new(MemoryDhtStore::default());
-    let (a, b) = (
-        Node::new().await,
-        Node::with(NetOptions::new(Keypair::generate_ed25519()), store.clone()).await,
-    );
+    let a = Node::new().await;
+    let b = Node::with(NetOptions::new(Keypair::generate_ed25519()), store.clone()).await;
     a.meet(&b).await;
     soon("provide", a.net.dht().provide(b"kept")).await.unwrap();
     soon("provide", b.net.dht().provide_counted(b"own"))

@@ -8,7 +8,8 @@ async fn pair(listen: &str) -> (Node, Node) {
         options.listen = vec![listen.parse().unwrap()];
         Node::with(options, Arc::new(MemoryDhtStore::default()))
     };
-    let (a, b) = (node().await, node().await);
+    let a = node().await;
+    let b = node().await;
     b.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
     (a, b)

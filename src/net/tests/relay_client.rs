@@ -66,7 +66,8 @@ struct Reserving {
 
 impl Reserving {
     async fn new() -> Self {
-        let (relay, key) = (Node::new().await, Keypair::generate_ed25519());
+        let relay = Node::new().await;
+        let key = Keypair::generate_ed25519();
         let requests =
             relay
                 .net

@@ -79,7 +79,8 @@ async fn reserved(client: &Node, config: relay::Config) -> (Swarm<Behaviour>, Mu
 #[tokio::test]
 async fn each_peer_may_open_sixteen_circuits() {
     const STOP_OK: [u8; 5] = [4, 8, 1, 32, 100];
-    let (target, sources) = (Node::new().await, [Node::new().await, Node::new().await]);
+    let target = Node::new().await;
+    let sources = [Node::new().await, Node::new().await];
     let mut stops =
         target
             .net
@@ -88,10 +89,8 @@ async fn each_peer_may_open_sixteen_circuits() {
     let (server, address) =
         reserved(&target, crate::net::reachability::relay_server::config()).await;
     target.tasks.spawn("relay", server.count().map(drop));
-    let (connect, mut open) = (
-        [&[44, 8, 1, 18, 40, 10, 38], &target.id().to_bytes()[..]].concat(),
-        Vec::new(),
-    );
+    let connect = [&[44, 8, 1, 18, 40, 10, 38], &target.id().to_bytes()[..]].concat();
+    let mut open = Vec::new();
     for source in &sources {
         let relay = source.net.peers().connect(address.clone()).await.unwrap();
         for circuit in 1..=17 {
@@ -122,13 +121,11 @@ async fn each_peer_may_open_sixteen_circuits() {
 
 #[tokio::test]
 async fn a_reservation_that_expires_during_its_renewal_is_granted_again() {
-    let (client, config) = (
-        Node::new().await,
-        relay::Config {
-            reservation_duration: RESERVATION,
-            ..Default::default()
-        },
-    );
+    let client = Node::new().await;
+    let config = relay::Config {
+        reservation_duration: RESERVATION,
+        ..Default::default()
+    };
     let (mut server, _) = reserved(&client, config).await;
     let relay = *server.local_peer_id();
 

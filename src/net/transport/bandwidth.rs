@@ -250,7 +250,8 @@ mod tests {
         let sent = b"\x13/multistream/1.0.0\n\x05/new\n\x05/old\nrequest";
         let received = b"\x13/multistream/1.0.0\n\x03na\n\x05/old\na long response";
         for piece in [1, 7, 100] {
-            let (node, peer) = (Arc::<Bandwidth>::default(), PeerId::random());
+            let node = Arc::<Bandwidth>::default();
+            let peer = PeerId::random();
             let mut stream = node.count(peer, ()).stream(());
             for (way, bytes) in [(SENT, &sent[..]), (RECEIVED, received)] {
                 assert!(
@@ -276,7 +277,8 @@ mod tests {
 
     #[test]
     fn only_peers_without_a_connection_are_forgotten() {
-        let (node, connected) = (Arc::<Bandwidth>::default(), PeerId::random());
+        let node = Arc::<Bandwidth>::default();
+        let connected = PeerId::random();
         let _connection = node.count(connected, ());
         (0..3 * PEERS_STEP).for_each(|_| drop(node.count(PeerId::random(), ())));
         let peers = lock(&node.peers);

@@ -68,7 +68,8 @@ impl Dnsaddr {
         opts: DialOpts,
     ) -> io::Result<(PeerId, StreamMuxerBox)> {
         let mut waiting = resolve(address).await?.into_iter();
-        let (mut running, mut errors) = (FuturesUnordered::new(), Vec::new());
+        let mut running = FuturesUnordered::new();
+        let mut errors = Vec::new();
         loop {
             running.extend(
                 waiting
@@ -97,8 +98,10 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         .with_options(options)
         .build()
         .map_err(io::Error::other)?;
-    let (mut waiting, mut found, mut lookups, mut failure) =
-        (VecDeque::from([address]), Vec::new(), 0, None);
+    let mut waiting = VecDeque::from([address]);
+    let mut found = Vec::new();
+    let mut lookups = 0;
+    let mut failure = None;
     while found.len() < MAX_ADDRESSES
         && let Some(address) = waiting.pop_front()
     {
@@ -111,7 +114,8 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         if lookups > MAX_LOOKUPS {
             continue;
         }
-        let (name, suffix) = (format!("_dnsaddr.{name}"), parts.collect());
+        let name = format!("_dnsaddr.{name}");
+        let suffix = parts.collect();
         match resolver.txt_lookup(name.as_str()).await {
             Ok(lookup) => {
                 let addresses = lookup

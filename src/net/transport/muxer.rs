@@ -264,7 +264,8 @@ impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         while this.header.position() == HEADER_BYTES as u64 {
-            let (socket, (next, arrived)) = (Pin::new(&mut this.socket), &mut this.next);
+            let socket = Pin::new(&mut this.socket);
+            let (next, arrived) = &mut this.next;
             if this.body > 0 {
                 let most = this.body.min(out.len());
                 let count = ready!(socket.poll_read(cx, &mut out[..most]))?;
@@ -307,7 +308,8 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for SplitFrames<C> {
 /// Reads any bytes as frames.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
-    let (mut frames, mut out) = (SplitFrames::new(data), Vec::new());
+    let mut frames = SplitFrames::new(data);
+    let mut out = Vec::new();
     let _ = futures::executor::block_on(futures::AsyncReadExt::read_to_end(&mut frames, &mut out));
     assert!(out.len() <= data.len() + data.len() / MAX_BODY as usize * HEADER_BYTES);
 }
@@ -336,10 +338,8 @@ mod tests {
     async fn a_dropped_stream_is_closed_on_a_relayed_connection_and_reset_on_others() {
         for (relayed, flag) in [(true, FIN), (false, RST)] {
             let (near, far) = tokio::io::duplex(1 << 16);
-            let (mut muxer, mut far) = (
-                Muxer::new(near.compat(), Mode::Client, relayed),
-                far.compat(),
-            );
+            let mut muxer = Muxer::new(near.compat(), Mode::Client, relayed);
+            let mut far = far.compat();
             let mut stream = poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx))
                 .await
                 .unwrap();
@@ -368,7 +368,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_ends_when_its_peer_is_silent_but_not_when_it_is_slow() {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let (mut muxer, mut far) = (Muxer::new(near.compat(), Mode::Client, false), far.compat());
+        let mut muxer = Muxer::new(near.compat(), Mode::Client, false);
+        let mut far = far.compat();
         let mut opens_streams = async || {
             tokio::time::advance(std::time::Duration::from_secs(10)).await;
             assert!(
@@ -396,10 +397,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_frames_are_split_and_others_pass_unchanged() {
-        let (data, max) = (
-            |flags, body: &[u8]| frame(DATA, flags, body.len(), body),
-            MAX_BODY as usize,
-        );
+        let data = |flags, body: &[u8]| frame(DATA, flags, body.len(), body);
+        let max = MAX_BODY as usize;
         let body: Vec<u8> = (0..2 * max + 5).map(|at| (at % 251) as u8).collect();
         // The length of a window update is no body's.
         let others = [
@@ -416,10 +415,8 @@ mod tests {
             others,
         ];
         for packet in [11, sent.len()] {
-            let (socket, mut read) = (
-                stream::iter(sent.chunks(packet).map(Ok)).into_async_read(),
-                Vec::new(),
-            );
+            let socket = stream::iter(sent.chunks(packet).map(Ok)).into_async_read();
+            let mut read = Vec::new();
             SplitFrames::new(socket)
                 .read_to_end(&mut read)
                 .await

@@ -42,7 +42,8 @@ struct Names<O> {
 
 /// Adds names to a transport.
 pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Boxed<O> {
-    let (below, version) = (Arc::new(Mutex::new(below)), version());
+    let below = Arc::new(Mutex::new(below));
+    let version = version();
     Names {
         resolving: resolving(&below, book),
         below,

@@ -168,13 +168,11 @@ mod tests {
         let bytes: Vec<u8> = (0..300_000).map(|at| (at % 251) as u8).collect();
         for capacity in [5, 13, 5_000, 1 << 20] {
             let (near, far) = tokio::io::duplex(capacity);
-            let (mut writer, mut reader) =
-                (HoldHeader::new(near.compat()), ReadAhead::new(far.compat()));
+            let mut writer = HoldHeader::new(near.compat());
+            let mut reader = ReadAhead::new(far.compat());
             let writing = async {
-                let (mut rest, mut sizes) = (
-                    &bytes[..],
-                    [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle(),
-                );
+                let mut rest = &bytes[..];
+                let mut sizes = [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle();
                 while let Some(piece) = rest.split_off(..sizes.next().unwrap()) {
                     writer.write_all(piece).await.unwrap();
                 }

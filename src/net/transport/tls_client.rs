@@ -154,10 +154,8 @@ mod tests {
             .unwrap();
         let shown = CertifiedKey::new(chain.iter().copied().cloned().collect(), key);
         server.cert_resolver = Arc::new(SingleCertAndKey::from(shown));
-        let (client, (near, far)) = (
-            TlsClient::new(&Keypair::generate_ed25519())?,
-            tokio::io::duplex(1 << 16),
-        );
+        let client = TlsClient::new(&Keypair::generate_ed25519())?;
+        let (near, far) = tokio::io::duplex(1 << 16);
         let accepting = TlsAcceptor::from(Arc::new(server)).accept(far.compat());
         let (peer, stream) = tokio::join!(client.connect(near.compat()), accepting).0?;
         Ok((

@@ -150,7 +150,8 @@ async fn check(name: &str, checking: BoxFuture<'_, Checked>) -> Backend {
 }
 
 async fn storage(repo: &Repo) -> Checked {
-    let (blocks, scratch) = (repo.blocks(), repo.scratch().map_err(failed)?);
+    let blocks = repo.blocks();
+    let scratch = repo.scratch().map_err(failed)?;
     blocks.sync().await.map_err(failed)?;
     let probe = spawn_blocking(move || {
         let mut file = tempfile::tempfile_in(scratch)?;
@@ -244,7 +245,8 @@ fn end_backoff(online: &Online, peer: PeerId) {
 
 /// Open connections stay: those between masters carry the cluster's log.
 async fn restart_swarm(online: &Online) -> String {
-    let (peers, discovery) = (online.net.peers(), online.net.discovery());
+    let peers = online.net.peers();
+    let discovery = online.net.discovery();
     let mut waiting = online.routing.scores();
     waiting.retain(|(_, score)| score.retry_at_ms.is_some());
     waiting
@@ -265,7 +267,8 @@ async fn restart_swarm(online: &Online) -> String {
         .count()
         .boxed();
     let _ = tokio::time::timeout(LIMIT, dialling).await;
-    let (ended, connected) = (waiting.len(), peers.connected().len());
+    let ended = waiting.len();
+    let connected = peers.connected().len();
     format!(
         "backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; peers connected: {connected}"
     )

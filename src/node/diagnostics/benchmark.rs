@@ -105,7 +105,8 @@ impl Node {
         }
         let folder =
             tempfile::tempdir_in(self.repo().scratch().map_err(failed)?).map_err(failed)?;
-        let (tasks, (done, outcome)) = (self.tasks().child(), oneshot::channel());
+        let tasks = self.tasks().child();
+        let (done, outcome) = oneshot::channel();
         let _unfinished = tasks.stop_on_drop();
         let running = async move {
             let outcome = run_in(folder.path(), options, tasks).await;
@@ -166,7 +167,8 @@ impl Run {
         } else {
             options.workers
         };
-        let (began, whole) = (time::now(), Duration::from_secs_f64(options.duration));
+        let began = time::now();
+        let whole = Duration::from_secs_f64(options.duration);
         let room = MAX_BYTES.min(self.holder.repo().free_bytes().map_err(failed)? / DISK_SHARE);
         let hash = self
             .measure(Operation::Hash, workers, whole / 4, u64::MAX)
@@ -208,13 +210,17 @@ impl Run {
         duration: Duration,
         most: u64,
     ) -> Result<Measurement, DiagnosisError> {
-        let (began, next) = (time::now(), Arc::new(AtomicU64::new(0)));
+        let began = time::now();
+        let next = Arc::new(AtomicU64::new(0));
         let spawn = |_| {
-            let (run, next, (done, outcome)) = (self.clone(), next.clone(), oneshot::channel());
+            let run = self.clone();
+            let next = next.clone();
+            let (done, outcome) = oneshot::channel();
             let repeating = async move {
                 let mut latencies = Latencies::default();
                 loop {
-                    let (number, start) = (next.fetch_add(1, Relaxed), time::now());
+                    let number = next.fetch_add(1, Relaxed);
+                    let start = time::now();
                     if number >= most || (number > 0 && start >= began + duration) {
                         return Ok::<_, DiagnosisError>(latencies);
                     }
@@ -240,7 +246,8 @@ impl Run {
         let seconds = began.elapsed().as_secs_f64();
         let [p50_ms, p99_ms] =
             [50, 99].map(|percent| all.percentile(percent).as_micros() as f64 / 1e3);
-        let (operation, operations) = (format!("{operation:?}").to_lowercase(), all.count());
+        let operation = format!("{operation:?}").to_lowercase();
+        let operations = all.count();
         Ok(Measurement {
             operation,
             operations,

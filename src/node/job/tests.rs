@@ -57,10 +57,12 @@ async fn gated_job(folder: &tempfile::TempDir) -> (Node, Job, Attempts) {
 /// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of `hours_ahead`; a further task
 /// completes. Returns the output and the tasks that ran.
 async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
-    let (folder, progress) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+    let folder = tempfile::tempdir().unwrap();
+    let progress = watch::Sender::default();
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
-    let (mut ran, mut gates) = (Vec::new(), Vec::new());
+    let mut ran = Vec::new();
+    let mut gates = Vec::new();
     let steer = async {
         while let Some((task, open)) = attempts.recv().await {
             match hours_ahead.get(ran.len()) {
@@ -111,7 +113,8 @@ async fn a_task_that_expires_twice_has_failed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
-    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::channel(4));
+    let folder = tempfile::tempdir().unwrap();
+    let (handler, mut attempts) = mpsc::channel(4);
     let builder = || {
         Node::builder()
             .repo(folder.path())
@@ -129,10 +132,8 @@ async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
         .await
         .unwrap()
         .cid;
-    let (job, (progress, _)) = (
-        Job::new("gated", list),
-        watch::channel(JobProgress::default()),
-    );
+    let job = Job::new("gated", list);
+    let (progress, _) = watch::channel(JobProgress::default());
     let (output, task) = tokio::join!(node.run_job(&job, &progress), async {
         let (task, _gate) = attempts.recv().await.unwrap();
         node.stop().await;
@@ -204,7 +205,8 @@ async fn leecher_of(master: &Node, folder: &tempfile::TempDir) -> Node {
     let builder = Node::builder()
         .repo(folder.path())
         .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-    let (leecher, master) = (builder.start().await.unwrap(), master.online().unwrap());
+    let leecher = builder.start().await.unwrap();
+    let master = master.online().unwrap();
     let token = master
         .cluster
         .token_create(Role::Leecher, LIMIT)
@@ -223,10 +225,8 @@ async fn leecher_of(master: &Node, folder: &tempfile::TempDir) -> Node {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_waits_for_its_masters_and_says_so() {
-    let (folders, (progress, mut reported)) = (
-        [(); 2].map(|()| tempfile::tempdir().unwrap()),
-        watch::channel(JobProgress::default()),
-    );
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (progress, mut reported) = watch::channel(JobProgress::default());
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
     let node = leecher_of(&master, &folders[1]).await;
     node.content()
@@ -271,10 +271,8 @@ async fn a_job_waits_for_its_masters_and_says_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_waits_for_its_quota_and_says_so() {
-    let (folders, (progress, mut reported)) = (
-        [(); 2].map(|()| tempfile::tempdir().unwrap()),
-        watch::channel(JobProgress::default()),
-    );
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (progress, mut reported) = watch::channel(JobProgress::default());
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
     master
         .online()
@@ -329,7 +327,8 @@ async fn a_job_waits_for_its_quota_and_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended() {
-    let (folder, progress) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+    let folder = tempfile::tempdir().unwrap();
+    let progress = watch::Sender::default();
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
     poll("records can be pruned", async || {
@@ -389,7 +388,8 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .config(config)
             .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
     };
-    let (holder, mut entries) = (builder("holder").start().await.unwrap(), Vec::new());
+    let holder = builder("holder").start().await.unwrap();
+    let mut entries = Vec::new();
     for name in (0..40).map(|number| number.to_string()) {
         // The job would fetch other blocks itself, in search of links.
         let mut options = AddOptions::default();
@@ -426,14 +426,12 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .connect(address.clone())
             .await
             .unwrap();
-        let (job, progress) = (
-            Job {
-                parallel,
-                chunk: std::num::NonZeroUsize::new(1),
-                ..Job::new("stalling", over)
-            },
-            watch::Sender::default(),
-        );
+        let job = Job {
+            parallel,
+            chunk: std::num::NonZeroUsize::new(1),
+            ..Job::new("stalling", over)
+        };
+        let progress = watch::Sender::default();
         let fetched = async {
             let mut pause = tokio::time::interval(Duration::from_millis(1));
             for entry in entries.iter().cycle() {
@@ -607,15 +605,11 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
-    let (folders, progress) = (
-        [(); 2].map(|()| tempfile::tempdir().unwrap()),
-        watch::Sender::default(),
-    );
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let progress = watch::Sender::default();
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
-    let (node, peers) = (
-        leecher_of(&master, &folders[1]).await,
-        master.online().unwrap().net.peers(),
-    );
+    let node = leecher_of(&master, &folders[1]).await;
+    let peers = master.online().unwrap().net.peers();
     let cut_off = async {
         let attempt = attempts.recv().await.unwrap();
         peers.block(node.peer_id());

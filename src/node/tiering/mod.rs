@@ -277,7 +277,8 @@ impl Tiering {
                 .placement_of(self.content.blocks_of(&self.roots(&[cid]).await?))
                 .await;
         }
-        let (all, archived) = (self.blocks().stat(), self.blocks().archived());
+        let all = self.blocks().stat();
+        let archived = self.blocks().archived();
         let local = Amount {
             blocks: all.blocks.saturating_sub(archived.blocks),
             bytes: all.bytes,

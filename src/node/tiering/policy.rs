@@ -35,7 +35,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 impl Tiering {
     pub(super) async fn run_policy(self, storage: watch::Receiver<Storage>, is_daemon: bool) {
         let blocks = self.blocks();
-        let (mut refusal, mut next_pass): (Option<(Instant, Relief)>, _) = (None, time::now());
+        let mut refusal: Option<(Instant, Relief)> = None;
+        let mut next_pass = time::now();
         loop {
             // Releases the puts that waited while the last tier was removed.
             if !blocks.has_archive() {
@@ -97,10 +98,8 @@ impl Tiering {
             .saturating_sub(blocks.watermark() / 100 * TARGET_PERCENT);
         let (cold, bytes) = self.content.cold_blocks(excess).await?;
         let is_worthwhile = wanted > 0 || bytes >= MIN_PACK_BYTES.min(blocks.watermark() / 16);
-        let (mut rest, mut moved) = (
-            if is_worthwhile { &cold[..] } else { &[] },
-            Amount::default(),
-        );
+        let mut rest = if is_worthwhile { &cold[..] } else { &[] };
+        let mut moved = Amount::default();
         while !rest.is_empty() {
             self.tiers.archive_pack(None, &mut rest, &mut moved).await?;
             blocks.compact(EMPTY_PERCENT).await?;

@@ -82,7 +82,8 @@ impl Remote {
 
     /// Waits until a request is pinned.
     pub async fn wait(&self, mut status: PinStatus) -> Result<PinStatus, PinningError> {
-        let (path, mut pause) = (path_of(&status.requestid), POLL.0);
+        let path = path_of(&status.requestid);
+        let mut pause = POLL.0;
         while ["queued", "pinning"].contains(&status.status.as_str()) {
             tokio::time::sleep(pause).await;
             pause = POLL.1.min(pause * 3 / 2);

@@ -73,13 +73,11 @@ impl Services {
                 "a service's key has 1 to {MAX_KEY_BYTES} ASCII characters, and no space"
             )));
         }
-        let (name, service) = (
-            name.to_owned(),
-            Service {
-                endpoint: normalized(endpoint)?,
-                key: key.into(),
-            },
-        );
+        let name = name.to_owned();
+        let service = Service {
+            endpoint: normalized(endpoint)?,
+            key: key.into(),
+        };
         self.edit(move |services| match services.insert(name, service) {
             Some(_) => Err(PinningError::new(
                 Kind::Conflict,
@@ -121,7 +119,8 @@ impl Services {
     fn read(&self) -> Result<ByName, PinningError> {
         // The parser's message may quote a key.
         let damaged = |error: serde_json::Error| {
-            let (path, line) = (self.0.display(), error.line());
+            let path = self.0.display();
+            let line = error.line();
             PinningError::new(
                 Kind::Corrupt,
                 format!("{path} is damaged in line {line}; delete it and add the services again"),

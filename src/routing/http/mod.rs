@@ -111,7 +111,8 @@ impl HttpRouting {
                 ..Default::default()
             })
         };
-        let (named, untrusted) = (client(true)?, client(false)?);
+        let named = client(true)?;
+        let untrusted = client(false)?;
         let router = |endpoint: &Endpoint| {
             Arc::new(Router::new(
                 endpoint.clone(),
@@ -224,7 +225,8 @@ impl HttpRouting {
 
     /// Checks that a service answers as one of its kind, also during its backoff, which a success ends.
     pub(crate) async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
-        let (began, endpoint) = (time::now(), &service.endpoint);
+        let began = time::now();
+        let endpoint = &service.endpoint;
         let (path, media_type) = match service.kind {
             ServiceKind::Gateway => (format!("/ipfs/{PROBE_CID}?format=raw"), RAW_BLOCK),
             ServiceKind::Router => (ROUTER_PROBE.to_owned(), records::JSON),

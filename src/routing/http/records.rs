@@ -219,7 +219,8 @@ impl Filter {
 pub(crate) fn fuzz(data: &[u8]) {
     use super::Endpoint;
     let decode = |is_lines, piece_bytes| {
-        let (mut decoder, mut records) = (Decoder::new(is_lines), Vec::new());
+        let mut decoder = Decoder::new(is_lines);
+        let mut records = Vec::new();
         for piece in data.chunks(piece_bytes) {
             records.extend(decoder.push(piece).ok()?);
         }

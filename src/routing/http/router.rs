@@ -131,7 +131,8 @@ impl Router {
     }
 
     fn records(self: &Arc<Self>, path: String) -> BoxStream<'static, PeerRecord> {
-        let (router, (found, records)) = (self.clone(), mpsc::channel(MAX_RECORDS));
+        let router = self.clone();
+        let (found, records) = mpsc::channel(MAX_RECORDS);
         let reading = async move {
             let request = router.endpoint.request(
                 Method::GET,
@@ -154,7 +155,8 @@ impl Router {
 
     /// The successful response, if the router may be asked and has one.
     async fn send(&self, request: Request) -> Option<Response> {
-        let (id, began) = (self.endpoint.id(), time::now());
+        let id = self.endpoint.id();
+        let began = time::now();
         if !self.routing.usable(&id)
             || time::unix_ms() < self.paused_until_ms.load(Relaxed)
             || self.is_silent()

@@ -126,7 +126,8 @@ impl Blocks {
         cid: &'a Cid,
     ) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
         Box::pin(async move {
-            let (core, key) = (&self.inner.core, self.key_of(cid));
+            let core = &self.inner.core;
+            let key = self.key_of(cid);
             let is_small = self
                 .size(cid)
                 .await?
@@ -155,10 +156,8 @@ impl Blocks {
                 return Ok(Some(block.into_data()));
             }
             // A slice would keep the whole download in memory.
-            let (data, meta) = (
-                Bytes::copy_from_slice(block.data()),
-                Bytes::from(meta(block.cid(), &links)),
-            );
+            let data = Bytes::copy_from_slice(block.data());
+            let meta = Bytes::from(meta(block.cid(), &links));
             let bytes = data.len() + meta.len();
             let record = CheckedRecord {
                 cid: *block.cid(),
@@ -177,7 +176,9 @@ impl Blocks {
         cid: &'a Cid,
     ) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
         Box::pin(async move {
-            let (core, hash, key) = (&self.inner.core, cid.hash().to_bytes(), self.key_of(cid));
+            let core = &self.inner.core;
+            let hash = cid.hash().to_bytes();
+            let key = self.key_of(cid);
             let mut failed = None;
             while let Some((record, location)) = core.read_for(&hash, true, false).await? {
                 let block = match (record.archived, failed.take()) {

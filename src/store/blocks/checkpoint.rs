@@ -105,7 +105,9 @@ fn entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
         } else {
             RecordKind::Delete
         };
-        let (offset, meta_len, data_len) = (u32_at(head, 1), u32_at(head, 5), u32_at(head, 9));
+        let offset = u32_at(head, 1);
+        let meta_len = u32_at(head, 5);
+        let data_len = u32_at(head, 9);
         if meta_len as usize > MAX_META_BYTES
             || record::block_len(data_len) as usize > MAX_BLOCK_BYTES
         {
@@ -212,7 +214,8 @@ impl Checkpoint {
 
     /// Length of the next chunk's entries from `at` on, and the offset up to which they cover the segment.
     fn next_chunk(&self, at: usize, synced: u32) -> (usize, u32) {
-        let (mut len, mut covered) = (0, self.covered);
+        let mut len = 0;
+        let mut covered = self.covered;
         for _ in 0..CHUNK_ENTRIES {
             let Some(head) = self.body[at + len..].get(..ENTRY_BYTES) else {
                 break;

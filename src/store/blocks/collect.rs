@@ -453,7 +453,8 @@ impl Collection {
     /// Reachable and young blocks with about `bytes` of data on this disk, at most `count`, in file order, and their
     /// bytes. Those without a recent read come first, the oldest of them first. Call it when all roots are walked.
     pub(crate) fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
-        let (mut all, last_read) = (Vec::new(), self.core.tiering.last_reads());
+        let mut all = Vec::new();
+        let last_read = self.core.tiering.last_reads();
         for shard in 0..=u8::MAX {
             let index = self.core.index();
             let local = index
@@ -464,7 +465,8 @@ impl Collection {
             );
         }
         all.sort_unstable();
-        let (mut locations, mut chosen) = (Vec::new(), 0);
+        let mut locations = Vec::new();
+        let mut chosen = 0;
         for (_, segment, offset, size) in all.into_iter().take(count) {
             if chosen >= bytes {
                 break;
@@ -616,7 +618,8 @@ impl Collection {
             else {
                 continue;
             };
-            let (meta_len, data_len) = (head.meta_len, head.data_len);
+            let meta_len = head.meta_len;
+            let data_len = head.data_len;
             let bytes = window
                 .get(u64::from(offset), RECORD_BYTES + meta_len as usize)
                 .map_err(&io)?;

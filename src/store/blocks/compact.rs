@@ -228,7 +228,10 @@ impl Compactor {
             return Ok((0, false));
         };
         let mut window = Window::new(&file, READ_BYTES);
-        let (mut batch, mut batch_bytes, mut moved_bytes, mut unsynced) = (Vec::new(), 0, 0, 0);
+        let mut batch = Vec::new();
+        let mut batch_bytes = 0;
+        let mut moved_bytes = 0;
+        let mut unsynced = 0;
         let mut at = HEAD_BYTES as u64;
         while at < info.len {
             let Some((head, meta)) = head(&mut window, at, info.salt).map_err(&io)? else {

@@ -213,10 +213,8 @@ impl Core {
 
     /// Checks `more` bytes of new blocks against the limit and the watermark.
     pub(super) fn admit(&self, more: u64) -> Result<(), StoreError> {
-        let (limit, watermark) = (
-            self.limit.load(Ordering::Relaxed),
-            self.watermark.load(Ordering::Relaxed),
-        );
+        let limit = self.limit.load(Ordering::Relaxed);
+        let watermark = self.watermark.load(Ordering::Relaxed);
         if limit.min(watermark) == u64::MAX {
             return Ok(());
         }

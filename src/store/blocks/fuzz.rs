@@ -58,7 +58,8 @@ pub fn segment(data: &[u8]) {
     // Few enough that no checksum matches by chance.
     let before = bytes.clone();
     for _ in 0..input.byte() % 4 {
-        let (at, to) = (HEAD_BYTES + usize::from(input.short()), input.byte());
+        let at = HEAD_BYTES + usize::from(input.short());
+        let to = input.byte();
         if let Some(byte) = bytes.get_mut(at) {
             *byte = to;
         }

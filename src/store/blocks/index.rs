@@ -320,7 +320,9 @@ impl Index {
     /// The best segment before `active` to compact: the one with the largest share of garbage, if that is at least
     /// `least` percent; otherwise the oldest one with garbage, if tombstones exceed [`TOMBSTONES_PERCENT`].
     pub(super) fn compaction_candidate(&self, active: u32, least: u8) -> Option<u32> {
-        let (mut tombstones_needed, mut best, mut oldest) = (false, None, None);
+        let mut tombstones_needed = false;
+        let mut best = None;
+        let mut oldest = None;
         for (&segment, info) in self.segments.range(..active) {
             let garbage = info.garbage(tombstones_needed);
             tombstones_needed |= info.dead_bytes() > 0;
@@ -429,13 +431,11 @@ mod tests {
         assert_eq!(index.segments[&1].live, 0);
 
         // A moved block keeps its marks, which protect it.
-        let (shard, to) = (
-            usize::from(key.shard),
-            Location {
-                offset: 900,
-                ..location
-            },
-        );
+        let shard = usize::from(key.shard);
+        let to = Location {
+            offset: 900,
+            ..location
+        };
         index.put(key, location, generations.current());
         let young = generations.advance();
         index.clear_marks(shard, young);

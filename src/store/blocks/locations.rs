@@ -248,10 +248,8 @@ mod tests {
     use crate::base::MAX_BLOCK_BYTES;
 
     fn location(n: u32) -> Location {
-        let (meta, data) = (
-            n % (MAX_META_BYTES as u32 + 1),
-            n % (MAX_BLOCK_BYTES as u32 + 1),
-        );
+        let meta = n % (MAX_META_BYTES as u32 + 1);
+        let data = n % (MAX_BLOCK_BYTES as u32 + 1);
         Location {
             segment: n % (MAX_SEGMENT + 1),
             offset: !n,
@@ -270,7 +268,8 @@ mod tests {
 
     #[test]
     fn the_largest_values_round_trip() {
-        let (segment, offset) = (MAX_SEGMENT, u32::MAX);
+        let segment = MAX_SEGMENT;
+        let offset = u32::MAX;
         let location = Location {
             segment,
             offset,

@@ -195,7 +195,8 @@ mod tests {
     #[test]
     fn marks_are_independent() {
         let mut all = Generations::default();
-        let (now, young) = (all.current(), all.advance());
+        let now = all.current();
+        let young = all.advance();
         let next = all.current();
         let fresh = touched(0, next);
         assert_eq!((young.protects(fresh), is_marked(fresh)), (true, false));

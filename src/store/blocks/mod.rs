@@ -171,7 +171,8 @@ impl Blocks {
                 .map_err(StoreError::io("starting a block store thread"))
         };
         let writer = Writer::new(Arc::clone(&core), checkpoint);
-        let (syncer, checkpoints) = (Arc::clone(&core), jobs.clone());
+        let syncer = Arc::clone(&core);
+        let checkpoints = jobs.clone();
         let (compacts, requests) = mpsc::channel(compact::MAX_REQUESTS);
         let compactor = Compactor::new(Arc::clone(&core), jobs.clone(), syncs.clone());
         let mut inner = Inner {

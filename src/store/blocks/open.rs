@@ -116,7 +116,8 @@ pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment
 
 /// Numbers of the segments, ascending. Checkpoints without a segment are removed, because numbers can be reused.
 fn list(dir: &Path) -> io::Result<Vec<u32>> {
-    let (mut segments, mut checkpoints) = (Vec::new(), Vec::new());
+    let mut segments = Vec::new();
+    let mut checkpoints = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let Some(number) = path

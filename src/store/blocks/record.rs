@@ -102,7 +102,8 @@ impl RecordHead {
             2 => RecordKind::Delete,
             _ => return None,
         };
-        let (meta_len, data_len) = (u32_at(bytes, 16), u32_at(bytes, 20));
+        let meta_len = u32_at(bytes, 16);
+        let data_len = u32_at(bytes, 20);
         let fine = bytes[..4] == MAGIC
             && meta_len as usize <= MAX_META_BYTES
             && block_len(data_len) as usize <= MAX_BLOCK_BYTES;

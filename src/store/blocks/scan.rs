@@ -121,7 +121,8 @@ fn fill(
 ) -> io::Result<usize> {
     let mut have = 0;
     while have < buffer.len() {
-        let (at, rest) = (at + have as u64, &mut buffer[have..]);
+        let at = at + have as u64;
+        let rest = &mut buffer[have..];
         match pread(file, &mut *rest, at) {
             Ok(0) => break,
             Ok(n) => have += n,
@@ -182,7 +183,8 @@ pub(super) fn scan_segment(
         let (meta, data) = bytes[RECORD_BYTES..].split_at(head.meta_len as usize);
         match record::meta_hash(head.kind, meta).filter(|_| head.data_valid(data)) {
             Some(hash) => {
-                let (meta_len, data_len) = (head.meta_len, head.data_len);
+                let meta_len = head.meta_len;
+                let data_len = head.data_len;
                 out.found.push(FoundRecord {
                     kind: head.kind,
                     offset: at as u32,

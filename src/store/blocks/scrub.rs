@@ -14,8 +14,8 @@ impl Blocks {
     ) -> Result<(VerifyReport, Option<Cursor>), StoreError> {
         let core = Arc::clone(&self.inner.core);
         let task = crate::base::spawn_blocking(move || {
-            let ((cids, next), mut report) =
-                (visit::list(&core, from, limit)?, VerifyReport::default());
+            let (cids, next) = visit::list(&core, from, limit)?;
+            let mut report = VerifyReport::default();
             for cid in cids {
                 let key = core.index().key(&cid.hash().to_bytes());
                 let location = core.index().get(&key);

@@ -125,7 +125,8 @@ fn verifying_ends_with_its_caller() {
         .unwrap();
     runtime.block_on(async {
         let dir = tempfile::tempdir().unwrap();
-        let (blocks, counted) = (open(dir.path()), Arc::new(AtomicU64::new(0)));
+        let blocks = open(dir.path());
+        let counted = Arc::new(AtomicU64::new(0));
         blocks.put(vec![block(1, 8)]).await.unwrap();
         let (release, gate) = oneshot::channel();
         crate::base::spawn_blocking(move || gate.blocking_recv());
@@ -527,7 +528,8 @@ async fn reads_continue_if_a_new_segment_cannot_be_created() {
 async fn small_blocks_are_cached_until_they_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
-    let (small, large) = (block(3, 5_000), block(2, 100_000));
+    let small = block(3, 5_000);
+    let large = block(2, 100_000);
     let (one, two) = (*small.block.cid(), *large.block.cid());
     blocks
         .put(vec![small.clone(), large.clone()])
@@ -621,13 +623,15 @@ fn a_failed_put_does_not_fail_removals() {
         drop(sender);
         queue
     };
-    let ((put, mut was_put), (remove, mut removed), (fail, mut failed)) =
-        (oneshot::channel(), oneshot::channel(), oneshot::channel());
+    let (put, mut was_put) = oneshot::channel();
+    let (remove, mut removed) = oneshot::channel();
+    let (fail, mut failed) = oneshot::channel();
     let old = block(1, 100);
     let cid = *old.block.cid();
     // Enough for two writes, the second of which needs a new segment.
     let many = (2..8).map(|n| block(n, 1 << 20)).collect();
-    let (old, many) = (core.filter_missing(vec![old]), core.filter_missing(many));
+    let old = core.filter_missing(vec![old]);
+    let many = core.filter_missing(many);
     let queue = run(vec![
         Job::Put(old, put),
         Job::Remove(vec![cid], remove),

@@ -262,7 +262,9 @@ async fn reads_and_writes_continue_during_compaction() {
     }
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let reader = |seed: usize| {
-        let (blocks, stay, stopped) = (blocks.clone(), stay.clone(), stopped.clone());
+        let blocks = blocks.clone();
+        let stay = stay.clone();
+        let stopped = stopped.clone();
         async move {
             let mut reads = 0;
             while !*stopped.borrow() || reads < 300 {
@@ -276,7 +278,9 @@ async fn reads_and_writes_continue_during_compaction() {
         }
     };
     let lister = {
-        let (blocks, stopped, stay) = (blocks.clone(), stopped.clone(), stay.clone());
+        let blocks = blocks.clone();
+        let stopped = stopped.clone();
+        let stay = stay.clone();
         async move {
             let mut lists = 0;
             while !*stopped.borrow() || lists < 3 {
@@ -364,10 +368,8 @@ async fn compaction_drops_only_damaged_blocks() {
         blocks.put(vec![block(n, 900)]).await.unwrap();
     }
     blocks.sync().await.unwrap();
-    let (bytes, head) = (
-        fs::read(dir.path().join("00000001.seg")).unwrap(),
-        block(40, 900).block.data()[..9].to_vec(),
-    );
+    let bytes = fs::read(dir.path().join("00000001.seg")).unwrap();
+    let head = block(40, 900).block.data()[..9].to_vec();
     let at = bytes.windows(9).position(|w| w == head).unwrap() as u64;
     let file = OpenOptions::new()
         .write(true)

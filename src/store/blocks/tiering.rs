@@ -208,7 +208,8 @@ impl Blocks {
     /// Waits until `more` bytes fit within the limit, as long as blocks move to the archive.
     pub(super) fn wait_for_space(&self, more: u64) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let (mut reports, mut last) = (self.tiering().relief.subscribe(), Relief::Progress);
+            let mut reports = self.tiering().relief.subscribe();
+            let mut last = Relief::Progress;
             while let Err(full) = self.inner.core.admit(more) {
                 match last {
                     Relief::Progress if self.has_archive() && Some(more) < self.limit() => {}

@@ -139,7 +139,8 @@ pub(super) fn verify(
             .filter(|damage| damage.cid.is_some_and(is_absent)),
     );
     let all = core.index().sorted();
-    let (chunks, next) = (all.chunks(CHUNK).collect::<Vec<_>>(), AtomicUsize::new(0));
+    let chunks = all.chunks(CHUNK).collect::<Vec<_>>();
+    let next = AtomicUsize::new(0);
     let work = || -> io::Result<VerifyReport> {
         let mut own = VerifyReport::default();
         while let Some(chunk) = chunks.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -309,7 +310,8 @@ pub(super) fn check_checkpoints(
     core: &Core,
 ) -> io::Result<Vec<(PathBuf, u64, &'static str, bool)>> {
     let mut out = Vec::new();
-    let (active, segments) = (core.active().segment, core.index().segments.clone());
+    let active = core.active().segment;
+    let segments = core.index().segments.clone();
     for (segment, info) in segments {
         let Some(file) = core.file(segment)? else {
             continue;

@@ -122,8 +122,8 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         if there || !self.accepts(weight) {
             return;
         }
-        let (recent_ghost_bytes, frequent_ghost_bytes) =
-            (self.recent_ghosts.bytes, self.frequent_ghosts.bytes);
+        let recent_ghost_bytes = self.recent_ghosts.bytes;
+        let frequent_ghost_bytes = self.frequent_ghosts.bytes;
         // The fewer bytes of ghosts a list has, the more a hit there moves the target.
         let step = |hit: u64, other: u64| weight.max(weight.saturating_mul(other) / hit.max(1));
         if self.recent_ghosts.take(&key).is_some() {
@@ -238,8 +238,10 @@ mod tests {
             if weight > self.capacity / 8 {
                 return false;
             }
-            let (b1, b2) = (bytes(&self.b1), bytes(&self.b2));
-            let (was_once, was_again) = (take(&mut self.b1, key), take(&mut self.b2, key));
+            let b1 = bytes(&self.b1);
+            let b2 = bytes(&self.b2);
+            let was_once = take(&mut self.b1, key);
+            let was_again = take(&mut self.b2, key);
             if was_once {
                 self.target = self
                     .capacity

@@ -149,7 +149,9 @@ impl DiskCache {
     }
 
     pub(crate) async fn get(&self, cid: &Cid, reader: Option<ReaderId>) -> Option<Bytes> {
-        let (size, cache, cid) = (self.size(cid).await?, self.0.clone(), *cid);
+        let size = self.size(cid).await?;
+        let cache = self.0.clone();
+        let cid = *cid;
         spawn_blocking(move || cache.read(cid, size, reader))
             .await
             .ok()?
@@ -168,7 +170,8 @@ impl DiskCache {
     pub(crate) async fn stat(&self) -> DiskCacheStat {
         self.load().await;
         let (blocks, bytes) = self.0.entries().size();
-        let (hits, evictions) = (self.0.hits.load(Relaxed), self.0.evictions.load(Relaxed));
+        let hits = self.0.hits.load(Relaxed);
+        let evictions = self.0.evictions.load(Relaxed);
         DiskCacheStat {
             stored: Amount {
                 blocks: blocks as u64,
@@ -221,10 +224,8 @@ impl Shared {
     fn files(&self) -> Vec<(Key, u32)> {
         let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
         let block = |file: fs::DirEntry| {
-            let (key, found) = (
-                HEXLOWER.decode(file.file_name().as_encoded_bytes()).ok()?,
-                file.metadata().ok()?,
-            );
+            let key = HEXLOWER.decode(file.file_name().as_encoded_bytes()).ok()?;
+            let found = file.metadata().ok()?;
             Some((
                 found.modified().ok()?,
                 key,
@@ -248,7 +249,8 @@ impl Shared {
     }
 
     fn read(&self, cid: Cid, size: u32, reader: Option<ReaderId>) -> Option<Bytes> {
-        let (key, mut data) = (key(&cid), vec![0; size as usize]);
+        let key = key(&cid);
+        let mut data = vec![0; size as usize];
         let read = File::open(self.path(&key)).and_then(|mut file| file.read_exact(&mut data));
         let Some(block) = read.ok().and_then(|()| Block::verify(cid, data).ok()) else {
             self.remove(&key);
@@ -266,7 +268,8 @@ impl Shared {
     }
 
     fn write(&self, block: &Block, last_reader: Option<ReaderId>) {
-        let (key, size) = (key(block.cid()), block.data().len() as u32);
+        let key = key(block.cid());
+        let size = block.data().len() as u32;
         if !self.entries().accepts(weight(size)) || self.entries().peek(&key).is_some() {
             return;
         }

@@ -242,7 +242,9 @@ fn make(path: &Path) -> io::Result<()> {
 /// Decodes the valid frames; returns their changes, the next sequence number, and their end. Each frame is synced
 /// before the next is written, so only the last can be torn: a bad one before a valid one is damage.
 fn replay(bytes: &[u8], mark: JournalMark) -> Result<(Vec<Op>, u64, usize), (usize, &'static str)> {
-    let (mut ops, mut next, mut end) = (Vec::new(), mark.next, 0);
+    let mut ops = Vec::new();
+    let mut next = mark.next;
+    let mut end = 0;
     while let Some((number, body)) = frames::open(&bytes[end..], MAGIC, mark.salt, BYTES) {
         if number != next {
             break;
@@ -277,11 +279,9 @@ fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
     const HEAD: usize = 1 + 1 + 4 + 4;
     while !body.is_empty() {
         let head = body.get(..HEAD)?;
-        let (table, key, value) = (
-            usize::from(head[1]),
-            u32_at(head, 2) as usize,
-            u32_at(head, 6) as usize,
-        );
+        let table = usize::from(head[1]);
+        let key = u32_at(head, 2) as usize;
+        let value = u32_at(head, 6) as usize;
         let (table, rest) = body.get(HEAD..)?.split_at_checked(table)?;
         let (key, rest) = rest.split_at_checked(key)?;
         let (value, rest) = rest.split_at_checked(value)?;
@@ -314,14 +314,13 @@ pub fn fuzz(data: &[u8]) {
         next: u64::from(input.byte()),
     };
     let _ = replay(input.0, mark);
-    let (mut bytes, mut written) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut written = Vec::new();
     for number in 0..u64::from(input.byte() % 8) {
         let mut frame = vec![0; frames::HEAD_BYTES];
         for _ in 0..input.byte() % 4 {
-            let (kind, table) = (
-                input.byte(),
-                String::from(["pins", "holds", "roots"][usize::from(input.byte() % 3)]),
-            );
+            let kind = input.byte();
+            let table = String::from(["pins", "holds", "roots"][usize::from(input.byte() % 3)]);
             let op = match kind % 3 {
                 0 => Op::Put {
                     table,
@@ -344,7 +343,8 @@ pub fn fuzz(data: &[u8]) {
         replay(&bytes, mark).unwrap_or_else(|(offset, reason)| panic!("{offset}: {reason}"));
     assert_eq!(ops, written);
     for _ in 0..input.byte() % 3 {
-        let (at, to) = (usize::from(input.short()), input.byte());
+        let at = usize::from(input.short());
+        let to = input.byte();
         if let Some(byte) = bytes.get_mut(at) {
             *byte = to;
         }

@@ -167,7 +167,8 @@ impl RedbKv {
         self.checkpoint(&mut journal, Vec::new())?;
         let path = self.path.with_extension("journal");
         journal.recreate(&path).map_err(&io)?;
-        let (what, offset) = (path.display().to_string(), offset as u64);
+        let what = path.display().to_string();
+        let offset = offset as u64;
         let reason =
             "it was replaced; nothing is lost, all its changes are in the redb file beside it"
                 .into();

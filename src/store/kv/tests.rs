@@ -100,7 +100,8 @@ fn conforms(steps: &[Step], open: &dyn Fn() -> Box<dyn Kv>) {
             }
             Step::Scan(t, from, to, limit) => {
                 let table = TABLES[*t as usize];
-                let (from, to) = (as_slices(from), as_slices(to));
+                let from = as_slices(from);
+                let to = as_slices(to);
                 assert_eq!(
                     engine.scan(table, from, to, *limit).unwrap(),
                     model.scan(table, from, to, *limit).unwrap(),
@@ -257,7 +258,8 @@ fn bad_names_and_sizes_are_refused_whole() {
 #[test]
 fn redb_keeps_synced_commits_and_no_part_of_others() {
     let dir = tempfile::tempdir().unwrap();
-    let (live, copy) = (dir.path().join("live.redb"), dir.path().join("copy.redb"));
+    let live = dir.path().join("live.redb");
+    let copy = dir.path().join("copy.redb");
     let kv = buffered(&live);
     kv.commit(one(b"now", b"1"), Durability::Immediate).unwrap();
     kv.commit(one(b"lazy", b"1"), Durability::Lazy).unwrap();
@@ -274,7 +276,8 @@ fn redb_keeps_synced_commits_and_no_part_of_others() {
 #[test]
 fn a_damaged_journal_is_reported_and_replaced() {
     let dir = tempfile::tempdir().unwrap();
-    let (redb, journal) = (dir.path().join("x.redb"), dir.path().join("x.journal"));
+    let redb = dir.path().join("x.redb");
+    let journal = dir.path().join("x.journal");
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
     kv.commit(one(b"first", b"1"), Durability::Immediate)
         .unwrap();
@@ -320,7 +323,8 @@ fn a_damaged_journal_is_reported_and_replaced() {
 #[test]
 fn redb_works_without_a_writable_journal() {
     let dir = tempfile::tempdir().unwrap();
-    let (redb, journal) = (dir.path().join("x.redb"), dir.path().join("x.journal"));
+    let redb = dir.path().join("x.redb");
+    let journal = dir.path().join("x.journal");
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
     kv.commit(one(b"before", b"1"), Durability::Immediate)
         .unwrap();
@@ -458,7 +462,8 @@ fn a_damaged_sled_folder_is_never_fatal() {
 #[test]
 fn a_redb_file_opens_without_a_full_scan_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, copy) = (dir.path().join("x.redb"), dir.path().join("copy.redb"));
+    let path = dir.path().join("x.redb");
+    let copy = dir.path().join("copy.redb");
     for journaled in [false, true] {
         let kv = match journaled {
             true => RedbKv::journaled(&path, 1 << 20, None).unwrap(),

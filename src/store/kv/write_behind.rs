@@ -23,7 +23,8 @@ pub(super) struct Key {
 
 impl Key {
     fn new(bytes: impl Into<Box<[u8]>>) -> Self {
-        let (bytes, mut padded) = (bytes.into(), [0; 16]);
+        let bytes = bytes.into();
+        let mut padded = [0; 16];
         let length = bytes.len().min(padded.len());
         padded[..length].copy_from_slice(&bytes[..length]);
         let number = u128::from_be_bytes(padded);
@@ -86,7 +87,8 @@ impl Buffer {
             .rows
             .get(table)
             .map(|rows| rows.range((range.0.map(Key::new), range.1.map(Key::new))));
-        let (mut changes, mut older) = (changes.unwrap_or_default().peekable(), older.peekable());
+        let mut changes = changes.unwrap_or_default().peekable();
+        let mut older = older.peekable();
         std::iter::from_fn(move || {
             while let Some(&(Key { bytes: key, .. }, value)) = changes.peek() {
                 match older.peek() {
@@ -237,7 +239,8 @@ impl Kv for WriteBehind {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
-        let (buffers, range) = (self.shared.buffers(), (from, to));
+        let buffers = self.shared.buffers();
+        let range = (from, to);
         let stored = self.shared.redb.rows(table, range)?;
         buffers
             .open

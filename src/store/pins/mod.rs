@@ -177,7 +177,8 @@ impl Pins {
     /// Moves or copies (`unpin`: false) the recursive pin of `from`, with its name, to `to`, which must not be pinned
     /// recursively. Nothing changes if both are the same.
     pub async fn update(&self, from: &Cid, to: &Cid, unpin: bool) -> Result<(), StoreError> {
-        let (from, to) = (*from, *to);
+        let from = *from;
+        let to = *to;
         self.add_root(&to, move |tx| {
             let recursive = |cid: &Cid| -> Result<Option<Pin>, StoreError> {
                 Ok(pin_in(tx, cid)?.filter(|pin| pin.kind == PinKind::Recursive))
@@ -396,7 +397,8 @@ fn pin_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<Pin>, StoreError> {
 }
 
 fn release_in(tx: &mut Transaction<'_>, owner: &str) -> Result<(), StoreError> {
-    let (from, to) = (hold_key(owner, b""), [owner.as_bytes(), &[1]].concat());
+    let from = hold_key(owner, b"");
+    let to = [owner.as_bytes(), &[1]].concat();
     tx.keys(HOLDS, &from, &to)?
         .into_iter()
         .for_each(|key| tx.delete(HOLDS, key));

@@ -252,12 +252,11 @@ async fn fast_commits_run_on_the_callers_thread() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thread() {
-    let (here, last_thread) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(None)));
-    let (counted, noted, caller) = (
-        here.clone(),
-        last_thread.clone(),
-        std::thread::current().id(),
-    );
+    let here = Arc::new(Mutex::new(0));
+    let last_thread = Arc::new(Mutex::new(None));
+    let counted = here.clone();
+    let noted = last_thread.clone();
+    let caller = std::thread::current().id();
     let pins = gated(move |_| {
         *counted.lock().unwrap() += usize::from(std::thread::current().id() == caller);
         *noted.lock().unwrap() = Some(std::thread::current().id());
@@ -297,11 +296,10 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
     // The stall needs a sleeping second worker, which most rounds have.
     for _ in 0..20 {
         let (resume, resumed) = std::sync::mpsc::sync_channel(1);
-        let (stall, last_thread) = (
-            Arc::new(Mutex::new(None::<Receiver<()>>)),
-            Arc::new(Mutex::new(None)),
-        );
-        let (stalling, noted) = (stall.clone(), last_thread.clone());
+        let stall = Arc::new(Mutex::new(None::<Receiver<()>>));
+        let last_thread = Arc::new(Mutex::new(None));
+        let stalling = stall.clone();
+        let noted = last_thread.clone();
         let pins = gated(move |_| {
             *noted.lock().unwrap() = Some(std::thread::current().id());
             if let Some(resumed) = stalling.lock().unwrap().take() {
@@ -423,11 +421,9 @@ async fn pins_are_removed_atomically_and_updated() {
 #[test]
 fn temporary_pins_last_until_all_guards_are_dropped() {
     let pins = pins();
-    let (one, again, two) = (
-        pins.under_way(&cid(1)),
-        pins.clone().under_way(&cid(1)),
-        pins.under_way(&cid(2)),
-    );
+    let one = pins.under_way(&cid(1));
+    let again = pins.clone().under_way(&cid(1));
+    let two = pins.under_way(&cid(2));
     assert_eq!(pins.roots_under_way().len(), 2);
     drop((one, two));
     assert_eq!(pins.roots_under_way(), [cid(1)]);

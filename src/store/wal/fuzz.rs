@@ -46,7 +46,8 @@ pub fn wal(data: &[u8]) {
             number = number.wrapping_add(1);
         }
         for _ in 0..input.byte() % 3 {
-            let (at, to) = (usize::from(input.short()), input.byte());
+            let at = usize::from(input.short());
+            let to = input.byte();
             if let Some(byte) = bytes.get_mut(at) {
                 *byte = to;
             }

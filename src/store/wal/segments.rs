@@ -81,7 +81,8 @@ pub(super) fn path(dir: &Path, segment: u64) -> PathBuf {
 
 /// Numbers of the segments in `dir`, ascending, and leftover temporary files.
 pub(super) fn list(dir: &Path) -> io::Result<(Vec<u64>, Vec<PathBuf>)> {
-    let (mut segments, mut leftovers) = (Vec::new(), Vec::new());
+    let mut segments = Vec::new();
+    let mut leftovers = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let number = path

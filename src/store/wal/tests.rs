@@ -270,7 +270,8 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
         };
         wal.save_vote(vec![7; 1200]).await.unwrap();
         wal.save_committed(vec![9; 900]).await.unwrap();
-        let (mut index, mut before) = (0, files(dir.path()));
+        let mut index = 0;
+        let mut before = files(dir.path());
         // Up to the write that starts segment 3; the purge is then in segment 2.
         while files(dir.path())
             .keys()

@@ -76,7 +76,9 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
         .rposition(|w| w[0] + 1 != w[1])
         .map_or(0, |at| at + 1);
     let stale: Vec<u64> = numbers.drain(..unbroken).collect();
-    let (mut replay, mut found, mut newest) = (Replay::default(), Vec::new(), Vec::new());
+    let mut replay = Replay::default();
+    let mut found = Vec::new();
+    let mut newest = Vec::new();
     for &segment in &numbers {
         let path = segments::path(dir, segment);
         let damaged = |bad: Corruption| StoreError::Damaged {

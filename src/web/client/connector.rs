@@ -52,10 +52,8 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(options: ClientOptions) -> Result<Connector, WebError> {
-        let (tls, timeout) = (
-            trust::config(options.ca_file.as_deref())?,
-            options.connect_timeout,
-        );
+        let tls = trust::config(options.ca_file.as_deref())?;
+        let timeout = options.connect_timeout;
         let dialer = Arc::new(Dialer {
             options,
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
@@ -151,7 +149,8 @@ impl Dialer {
         if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return Ok(vec![(ip, 0).into()]);
         }
-        let (host, permit) = (host.to_owned(), self.lookups.clone().acquire_owned().await);
+        let host = host.to_owned();
+        let permit = self.lookups.clone().acquire_owned().await;
         let lookup = spawn_blocking(move || {
             let _permit = permit;
             (host, 0).to_socket_addrs().map(Vec::from_iter)

@@ -65,7 +65,8 @@ pub(super) fn spawn(
     let activity = slot.activity.clone();
     let counted = activity.acceptor.0.connections.token();
     // Children, because polling a token locks it.
-    let (draining, group) = (activity.acceptor.0.drain.child_token(), tasks.child());
+    let draining = activity.acceptor.0.drain.child_token();
+    let group = tasks.child();
     let closing = CancellationToken::new();
     let served = Arc::new(Served {
         protocol,
@@ -125,7 +126,8 @@ impl Served {
         is_http2: bool,
         tunnels: bool,
     ) -> BoxFuture<'_, hyper::Result<()>> {
-        let (served, io) = (self.clone(), TokioIo::new(io));
+        let served = self.clone();
+        let io = TokioIo::new(io);
         let service = service_fn(move |request| served.clone().respond(request, tunnels));
         if is_http2 {
             let http = Box::pin(self.protocol.http2.serve_connection(io, service));
@@ -162,7 +164,8 @@ impl Served {
         mut request: Request<Incoming>,
         tunnels: bool,
     ) -> impl Future<Output = Result<Response<Sent>, Infallible>> {
-        let (in_flight, version) = (InFlight::new(&self.activity), request.version());
+        let in_flight = InFlight::new(&self.activity);
+        let version = request.version();
         let is_http2 = version == Version::HTTP_2;
         if is_http2
             && let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse())

@@ -169,10 +169,8 @@ impl Server {
     pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
         let listener: Listener = listener.into();
         listener.raise_backlog();
-        let (mut http1, mut http2) = (
-            http1::Builder::new(),
-            http2::Builder::new(TokioExecutor::new()),
-        );
+        let mut http1 = http1::Builder::new();
+        let mut http2 = http2::Builder::new(TokioExecutor::new());
         http1
             .max_buf_size(options.buffer_bytes)
             .header_read_timeout(None);

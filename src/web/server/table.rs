@@ -66,7 +66,8 @@ impl Table {
             return None;
         }
         open.last_id += 1;
-        let (id, activity) = (open.last_id, Arc::new(Activity::new(remote, acceptor)));
+        let id = open.last_id;
+        let activity = Arc::new(Activity::new(remote, acceptor));
         open.connections.insert(id, activity.clone());
         Some(Slot {
             table: self.clone(),
@@ -85,7 +86,8 @@ impl Open {
     /// Closes the longest waiting connections of the origins that have most. Working ones come last, and only those of
     /// an origin with over half of all, in favour of another origin.
     fn shed(&mut self, admitting: Option<Remote>) {
-        let (now, total) = (time::now(), self.connections.len());
+        let now = time::now();
+        let total = self.connections.len();
         let mut shares: HashMap<Option<IpAddr>, usize> = HashMap::new();
         for activity in self.connections.values() {
             *shares.entry(origin(activity.remote)).or_default() += 1;
@@ -96,8 +98,10 @@ impl Open {
             .iter()
             .filter(|(_, activity)| !activity.upgraded.load(Relaxed))
         {
-            let (from, (phase, waited)) = (origin(activity.remote), activity.phase(now));
-            let (share, waits) = (shares[&from], phase != Phase::Working);
+            let from = origin(activity.remote);
+            let (phase, waited) = activity.phase(now);
+            let share = shares[&from];
+            let waits = phase != Phase::Working;
             if waits || (share > total / 2 && admitting.is_some_and(|new| origin(new) != from)) {
                 let unused = matches!(phase, Phase::New | Phase::Idle) && waited >= UNUSED;
                 candidates.push((Reverse((share, waits, unused, waited)), id));

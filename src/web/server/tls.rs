@@ -65,10 +65,8 @@ impl Files {
     }
 
     fn read(&self) -> Result<Arc<CertifiedKey>, WebError> {
-        let (chain, key) = (
-            pem::certificates(&self.certificate)?,
-            pem::private_key(&self.key)?,
-        );
+        let chain = pem::certificates(&self.certificate)?;
+        let key = pem::private_key(&self.key)?;
         CertifiedKey::from_der(chain, key, &crypto())
             .map(Arc::new)
             .map_err(|error| match error {

@@ -58,7 +58,8 @@ impl Roots<'_> {
 /// The living roots and their descendants; with `stop` the roots are stopped as soon as they are found.
 fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     let own = getpid().as_raw_nonzero().get();
-    let (mut all, mut tops) = (HashMap::new(), HashSet::new());
+    let mut all = HashMap::new();
+    let mut tops = HashSet::new();
     for entry in fs::read_dir("/proc")? {
         let Some(pid) = entry?
             .file_name()

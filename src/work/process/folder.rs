@@ -120,7 +120,9 @@ impl Folder {
             if !fs::symlink_metadata(&output).is_ok_and(|found| found.is_dir()) {
                 return Ok(Output::Replaced);
             }
-            let (mut count, mut bytes, mut special) = (0u64, 0u64, None);
+            let mut count = 0u64;
+            let mut bytes = 0u64;
+            let mut special = None;
             let walked = entries(&output, &mut |entry, found| {
                 count += 1;
                 if found.is_file() {
@@ -206,7 +208,9 @@ pub fn remove(path: &Path) {
 
 /// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is left out.
 pub fn disk_space(folder: &Path) -> u64 {
-    let (mut bytes, mut open, mut linked) = (0, vec![folder.to_owned()], HashSet::new());
+    let mut bytes = 0;
+    let mut open = vec![folder.to_owned()];
+    let mut linked = HashSet::new();
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder)
             .into_iter()
@@ -258,7 +262,8 @@ mod tests {
         for number in 0..4 {
             let part = folder.path().join(format!("tmp/{number}"));
             // Its deepest paths are too long for system calls, also for root.
-            let (deep, outer) = (part.join("deep"), part.join("outer"));
+            let deep = part.join("deep");
+            let outer = part.join("outer");
             fs::create_dir_all(&deep).unwrap();
             for _ in 0..20 {
                 fs::create_dir(&outer).unwrap();

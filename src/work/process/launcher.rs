@@ -82,7 +82,8 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
 
 /// The files and links of the input, sorted.
 fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
-    let (input, mut files) = (Path::new("input"), Vec::new());
+    let input = Path::new("input");
+    let mut files = Vec::new();
     folder::entries(input, &mut |path, found| {
         if !found.is_dir() && !shared.iter().any(|name| path.starts_with(input.join(name))) {
             files.push(path.to_owned());

@@ -222,26 +222,23 @@ impl ProcessHandler {
             disk,
         } = self.limits;
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (repo, task, fence) = (
-            context.content.repo().dir().to_owned(),
-            context.task,
-            context.fence,
-        );
+        let repo = context.content.repo().dir().to_owned();
+        let task = context.task;
+        let fence = context.fence;
         let handler = self.clone();
         let prepared = crate::base::spawn_blocking(move || {
             (printed::prepare(&repo, &task, &fence), handler.sandbox())
         });
         let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
         let printed = printed.map_err(|e| io(folder.path(), e))?;
-        let (command, each) = (launch.command.clone(), launch.each.clone());
+        let command = launch.command.clone();
+        let each = launch.each.clone();
         let refused = |why| WorkError::Failed {
             message: format!("{} is not run: {why}", command[0]),
             retryable: true,
         };
-        let (sandbox, grace_ms) = (
-            sandbox.map_err(refused)?,
-            self.table.grace.unwrap_or(GRACE).as_millis() as u64,
-        );
+        let sandbox = sandbox.map_err(refused)?;
+        let grace_ms = self.table.grace.unwrap_or(GRACE).as_millis() as u64;
         let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
         let job = Job {
             command,

@@ -37,10 +37,8 @@ fn prefix(task: &TaskId, fence: &Fence) -> String {
 pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf> {
     let folder = repo.join(FOLDER);
     fs::create_dir_all(&folder)?;
-    let (files, prefix) = (
-        fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?,
-        prefix(task, fence),
-    );
+    let files = fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?;
+    let prefix = prefix(task, fence);
     // The attempt may have run before a restart.
     for file in files.iter().filter(|file| {
         file.file_name()
@@ -223,7 +221,8 @@ mod tests {
     #[tokio::test]
     async fn the_end_of_a_long_output_is_kept_and_read_from_any_byte() {
         let repo = tempfile::tempdir().unwrap();
-        let (task, fence) = (TaskId([7; 32]), Fence { epoch: 1, index: 5 });
+        let task = TaskId([7; 32]);
+        let fence = Fence { epoch: 1, index: 5 };
         let part = async |fence, offset| {
             printed(repo.path().to_owned(), task, fence, offset, Duration::ZERO).await
         };
@@ -254,7 +253,8 @@ mod tests {
             .unwrap();
         assert_eq!(part(other, 0).await.printed, 5);
 
-        let (mut all, mut at) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut at = 0;
         loop {
             let TaskOutput {
                 offset,

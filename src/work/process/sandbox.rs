@@ -79,7 +79,8 @@ impl Sandbox {
             .filter_map(|path| path.canonicalize().ok())
         {
             if let Some(inside) = private.iter().find(|path| path.starts_with(&open)) {
-                let (open, inside) = (open.display(), inside.display());
+                let open = open.display();
+                let inside = inside.display();
                 return Err(format!(
                     "the sandbox would show {open}, and with it the daemon's {inside}"
                 ));

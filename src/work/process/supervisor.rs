@@ -411,7 +411,8 @@ async fn kill_all() -> std::io::Result<Option<Pid>> {
 /// Saves what the program prints; returns the end of it.
 fn save_output(mut printed: PipeReader, mut writer: Writer) -> JoinHandle<String> {
     std::thread::spawn(move || {
-        let (mut tail, mut buffer) = (VecDeque::with_capacity(2 * TAIL_BYTES), [0; TAIL_BYTES]);
+        let mut tail = VecDeque::with_capacity(2 * TAIL_BYTES);
+        let mut buffer = [0; TAIL_BYTES];
         let mut saved = true;
         while let Ok(read @ 1..) = printed.read(&mut buffer) {
             // The program continues when the disk is full.

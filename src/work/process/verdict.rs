@@ -105,10 +105,8 @@ impl ProcessHandler {
                     )
                 }
                 Output::Dangling(path) => {
-                    let (path, how) = (
-                        printable(&path.to_string_lossy()),
-                        "copy or move the file instead",
-                    );
+                    let path = printable(&path.to_string_lossy());
+                    let how = "copy or move the file instead";
                     failed(
                         false,
                         format!(

@@ -103,7 +103,8 @@ impl Version {
 
 /// One hash of the names and contents below `open`.
 fn hash_all(mut open: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]> {
-    let (known, mut count) = (std::mem::take(hashes), 0);
+    let known = std::mem::take(hashes);
+    let mut count = 0;
     while let Some(path) = open.pop() {
         let named = |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
         count += 1;
@@ -135,10 +136,8 @@ fn hash_all(mut open: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]>
 }
 
 fn hash_file(path: &Path) -> io::Result<[u8; 32]> {
-    let (mut file, mut hash) = (
-        BufReader::with_capacity(64 * 1024, File::open(path)?),
-        Sha256::new(),
-    );
+    let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
+    let mut hash = Sha256::new();
     while !file.fill_buf()?.is_empty() {
         hash.update(file.buffer());
         file.consume(file.buffer().len());

@@ -72,10 +72,8 @@ impl TaskRunner {
             });
         }
         self.registry.get(kind)?;
-        let (version, program) = (
-            self.current_version(kind).await,
-            self.registry.program(kind),
-        );
+        let version = self.current_version(kind).await;
+        let program = self.registry.program(kind);
         if let Some(sent) = program.clone().filter(|_| kind == SENT_KIND) {
             spawn_blocking(move || sent.refresh_python())
                 .await
@@ -158,7 +156,8 @@ impl TaskRunner {
         let Some(programs) = self.registry.programs().map(Arc::clone) else {
             return Vec::new();
         };
-        let (parallel, repo) = (self.capacity, self.content.repo().dir().to_owned());
+        let parallel = self.capacity;
+        let repo = self.content.repo().dir().to_owned();
         let examine = move || programs.notes(parallel, crate::cluster::tasks::memory_total(&repo));
         spawn_blocking(examine).await.unwrap_or_default()
     }

@@ -119,10 +119,8 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
 fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    let (first, env) = (
-        write_secret(&file),
-        [REQUIRED, (FIRST_FILE, file.to_str().unwrap())],
-    );
+    let first = write_secret(&file);
+    let env = [REQUIRED, (FIRST_FILE, file.to_str().unwrap())];
     let master = start(folder.path(), &env);
     assert!(
         local(&master.repo, "auth revoke first")
@@ -160,10 +158,8 @@ fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
 fn the_file_of_the_first_token_may_be_utf16_but_no_password() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
-    let (secret, env) = (
-        write_secret(&file),
-        [REQUIRED, (FIRST_FILE, file.to_str().unwrap())],
-    );
+    let secret = write_secret(&file);
+    let env = [REQUIRED, (FIRST_FILE, file.to_str().unwrap())];
     fs::write(
         &file,
         Vec::from_iter(

@@ -30,10 +30,8 @@ async fn clients_verify_the_certificate_and_send_their_token() {
     );
     fs::write(&key, made.key_pair.serialize_pem()).unwrap();
     let daemon = start(folder.path(), &env);
-    let (admin, url) = (
-        token(&daemon, "admin"),
-        format!("https://localhost:{}", port(&daemon)),
-    );
+    let admin = token(&daemon, "admin");
+    let url = format!("https://localhost:{}", port(&daemon));
 
     let client = Client::connect(&url).unwrap().with_token(&admin).unwrap();
     assert!(matches!(
@@ -142,10 +140,8 @@ fn only_listed_origins_pass_the_browser_guard() {
         &[REQUIRED, ("IPFS_KIT_API_CORS_ORIGINS", app)],
     );
     let bearer = format!("Bearer {}", token(&daemon, "read"));
-    let (with_token, preflight) = (
-        ("Authorization", &*bearer),
-        ("Access-Control-Request-Headers", "authorization"),
-    );
+    let with_token = ("Authorization", &*bearer);
+    let preflight = ("Access-Control-Request-Headers", "authorization");
     for (request, origin, header, expected) in [
         ("OPTIONS /api/v0/id", app, preflight, 200),
         (
@@ -181,7 +177,8 @@ fn only_listed_origins_pass_the_browser_guard() {
 fn each_token_has_its_own_rate_limit() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED, ("IPFS_KIT_API_RATE_LIMIT", "1")]);
-    let (greedy, other) = (token(&daemon, "read"), token(&daemon, "admin"));
+    let greedy = token(&daemon, "read");
+    let other = token(&daemon, "admin");
     let generous = local(
         &daemon.repo,
         "auth create generous --scope read --rate-limit 1000",
@@ -205,7 +202,8 @@ fn each_token_has_its_own_rate_limit() {
 #[test]
 fn an_upload_over_the_body_limit_is_refused_and_not_pinned() {
     let folder = tempfile::tempdir().unwrap();
-    let (fits, too_long) = (form("a", &[1; 5000]), form("a", &[1; 5001]));
+    let fits = form("a", &[1; 5000]);
+    let too_long = form("a", &[1; 5001]);
     let daemon = start(
         folder.path(),
         &[("IPFS_KIT_API_MAX_BODY", &fits.len().to_string())],

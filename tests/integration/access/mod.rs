@@ -110,7 +110,8 @@ fn begin(daemon: &Daemon, request: &str, headers: &str) -> TcpStream {
 
 /// Reads until `wanted` has arrived, within the next 4 KiB.
 fn expect(stream: &mut TcpStream, wanted: &str) {
-    let (mut seen, mut byte) = (String::new(), [0]);
+    let mut seen = String::new();
+    let mut byte = [0];
     while !seen.ends_with(wanted) {
         assert!(
             seen.len() < 4096 && stream.read_exact(&mut byte).is_ok(),

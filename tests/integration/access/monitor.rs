@@ -48,7 +48,8 @@ fn metric(daemon: &Daemon, series: &str) -> Option<f64> {
 #[test]
 fn the_monitor_serves_its_paths_without_a_token_and_counts_operations() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, file) = (start(folder.path(), &MONITORED), folder.path().join("file"));
+    let daemon = start(folder.path(), &MONITORED);
+    let file = folder.path().join("file");
     let requests = [
         "GET /health",
         "HEAD /ready",

@@ -173,7 +173,8 @@ fn v2_has_a_status_for_each_kind_and_v1_keeps_500() {
 #[test]
 fn content_cannot_run_as_a_page_of_the_api() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, page) = (start(folder.path(), &[]), folder.path().join("page.html"));
+    let daemon = start(folder.path(), &[]);
+    let page = folder.path().join("page.html");
     std::fs::write(&page, "<html><script>1</script>").unwrap();
     let cid = local(&daemon.repo, &format!("add -q {}", page.display())).unwrap();
     for route in ["cat", "get", "block/get", "dag/get"] {

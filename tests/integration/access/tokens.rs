@@ -28,7 +28,8 @@ fn tokens_and_revocations_survive_a_kill() {
             .contains("exists")
     );
     let daemon = start(folder.path(), &[REQUIRED]);
-    let (late, admin) = (token(&daemon, "read"), token(&daemon, "admin"));
+    let late = token(&daemon, "read");
+    let admin = token(&daemon, "admin");
     let basic = format!(
         "Basic {}",
         data_encoding::BASE64.encode(format!("anyone:{early}").as_bytes())
@@ -142,7 +143,8 @@ async fn revocation_ends_an_upload_whose_reply_is_not_read() {
 fn a_revocation_that_cannot_be_saved_holds_and_says_so() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);
-    let (read, obstacle) = (token(&daemon, "read"), daemon.repo.join("api-tokens.tmp"));
+    let read = token(&daemon, "read");
+    let obstacle = daemon.repo.join("api-tokens.tmp");
     fs::create_dir(&obstacle).unwrap();
     assert!(
         local(&daemon.repo, "auth revoke read")
@@ -168,10 +170,8 @@ fn on_loopback_a_token_is_optional_but_binding() {
 #[test]
 fn one_scope_is_enough_for_its_commands() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, file) = (
-        start(folder.path(), &[REQUIRED]),
-        folder.path().join("words"),
-    );
+    let daemon = start(folder.path(), &[REQUIRED]);
+    let file = folder.path().join("words");
     local(&daemon.repo, "cluster init").unwrap();
     fs::write(&file, "three short words").unwrap();
     let [read, write, tasks] = ["read", "write", "tasks"].map(|scope| token(&daemon, scope));
@@ -227,7 +227,8 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
         ("IPFS_KIT_LOGGING_FILE", "daemon.log"),
     ];
     let daemon = start(folder.path(), &logging);
-    let (write, admin) = (token(&daemon, "write"), token(&daemon, "admin"));
+    let write = token(&daemon, "write");
+    let admin = token(&daemon, "admin");
     let mut seen = String::new();
     for (token, request, body) in [
         (

@@ -61,7 +61,8 @@ fn masters_start_in_any_order() {
         [2, 0, 1],
         [2, 1, 0],
     ] {
-        let (site, mut all) = (Site::new(3), Vec::new());
+        let site = Site::new(3);
+        let mut all = Vec::new();
         for n in order {
             all.iter()
                 .for_each(|one: &Process| one.waits(&format!("{} of 3 masters", all.len())));
@@ -93,7 +94,8 @@ fn a_master_may_be_killed_at_each_step() {
     for (step, before) in steps {
         println!("{step} after {before}");
         let site = Site::new(3);
-        let (mut all, mut reached) = (site.start_masters(), Vec::new());
+        let mut all = site.start_masters();
+        let mut reached = Vec::new();
         let victim = (0..WAIT_LIMIT.as_millis()).find_map(|_| {
             std::thread::sleep(Duration::from_millis(1));
             for (n, one) in all.iter().enumerate() {

@@ -13,7 +13,8 @@ const NEEDS: [(&str, &str); 3] = [
 
 #[test]
 fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
-    let (site, long) = (Site::new(1), "w".repeat(63));
+    let site = Site::new(1);
+    let long = "w".repeat(63);
     let named = |n, name: &str| {
         Process::spawn(
             site.command(n, "worker", &["worker"])
@@ -32,13 +33,11 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
     });
     all.push(named(3, "twin"));
     all[0].warns("2 members are called twin");
-    let (master, peer) = (
-        &all[0],
-        all[1].status(|_| true)["me"]["peer"]
-            .as_str()
-            .unwrap()
-            .to_owned(),
-    );
+    let master = &all[0];
+    let peer = all[1].status(|_| true)["me"]["peer"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     for command in [
         "cluster drain",
         "cluster undrain",
@@ -94,7 +93,8 @@ fn a_host_name_replaces_no_member() {
                 .env_remove("IPFS_KIT_NODE_NAME"),
         )
     };
-    let (master, mut first) = (site.start(0, "master"), unnamed(1));
+    let master = site.start(0, "master");
+    let mut first = unnamed(1);
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
@@ -131,7 +131,8 @@ fn gateways_and_observers_are_leechers_with_other_defaults() {
                 .env("IPFS_KIT_GATEWAY_ADDRESS", at),
         )
     };
-    let (gateway, observer) = (start(1, "gateway", "127.0.0.1:0"), start(2, "observer", ""));
+    let gateway = start(1, "gateway", "127.0.0.1:0");
+    let observer = start(2, "observer", "");
     for one in [&gateway, &observer] {
         assert_eq!(
             one.status(|status| status["me"]["name"].is_string())["me"]["role"],
@@ -167,7 +168,8 @@ fn auto_follows_its_resources_within_its_secret_and_keeps_copies_until_others_ha
                 .envs(NEEDS),
         )
     };
-    let (master, mut auto) = (site.start(0, "master"), start(1, "worker"));
+    let master = site.start(0, "master");
+    let mut auto = start(1, "worker");
     assert_eq!(
         start(2, "leecher")
             .logs("should be a worker, but")

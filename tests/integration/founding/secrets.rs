@@ -76,10 +76,8 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
         &["daemon"],
     )));
     all[1].waits("cluster.secret_file");
-    let (old, new) = (
-        fs::read_to_string(site.path("master")).unwrap(),
-        site.secret("new", &[]),
-    );
+    let old = fs::read_to_string(site.path("master")).unwrap();
+    let new = site.secret("new", &[]);
     site.secret("new-worker", &["--role", "worker", "--from", "new"]);
     fs::write(site.path("master"), format!("{new}{old}")).unwrap();
     all.push(site.start(2, "worker"));

@@ -100,11 +100,11 @@ impl Dag {
 
 #[test]
 fn archives_have_their_scope_and_never_look_complete_without_it() {
-    let (gateway, data) = (Gateway::start("serve: local"), counting(3000));
+    let gateway = Gateway::start("serve: local");
+    let data = counting(3000);
     let root = gateway.add(&[("a", &data), ("in/b", &data)], &["--chunker=size-1000"]);
-    let (file, car) = (gateway.cid_of(&root, "a"), |rest: &str| {
-        blocks(gateway.ipfs(&root, rest))
-    });
+    let file = gateway.cid_of(&root, "a");
+    let car = |rest: &str| blocks(gateway.ipfs(&root, rest));
     let leaves = gateway.run(&["refs", &file]);
     let leaves: Vec<_> = leaves.lines().collect();
     assert!(
@@ -143,16 +143,17 @@ fn archives_have_their_scope_and_never_look_complete_without_it() {
 
 #[test]
 fn hostile_dags_meet_limits() {
-    let (gateway, mut dag) = (Gateway::start(""), Dag::default());
-    let (leaf, symlink) = (dag.leaf(DataType::File), dag.leaf(DataType::Symlink));
+    let gateway = Gateway::start("");
+    let mut dag = Dag::default();
+    let leaf = dag.leaf(DataType::File);
+    let symlink = dag.leaf(DataType::Symlink);
     let huge = (0..32).fold(leaf.clone(), |part, level| dag.twice(&part, 1 << level));
-    let (too_deep, lying) = (dag.twice(&huge, 1 << 32), dag.twice(&leaf, 2));
+    let too_deep = dag.twice(&huge, 1 << 32);
+    let lying = dag.twice(&leaf, 2);
     let chain = (0..1030).fold(leaf.clone(), |below, _| dag.folder(&[("d", &below)]));
     let outside = dag.folder(&[("../a", &leaf)]);
-    let (inside, over_link) = (
-        dag.folder(&[("b", &outside)]),
-        dag.folder(&[("a", &symlink), ("b", &outside)]),
-    );
+    let inside = dag.folder(&[("b", &outside)]);
+    let over_link = dag.folder(&[("a", &symlink), ("b", &outside)]);
     let through_link = dag.folder(&[("a", &symlink), ("a/b", &leaf)]);
     dag.store(&gateway);
 

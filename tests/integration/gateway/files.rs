@@ -4,7 +4,8 @@ use super::{Answer, Gateway, counting, subdomain};
 
 #[test]
 fn ranges_and_validators_of_a_file() {
-    let (gateway, data) = (Gateway::start(""), counting(40_000));
+    let gateway = Gateway::start("");
+    let data = counting(40_000);
     for layout in ["--trickle", "--raw-leaves"] {
         let root = gateway.add(
             &[("film.mp4", &data[..]), ("empty", &[])],
@@ -138,10 +139,8 @@ fn a_name_follows_its_publisher() {
 
 #[test]
 fn names_stay_text_in_pages_and_headers() {
-    let (gateway, name) = (
-        Gateway::start(""),
-        "\"><img src=x>'&?#%41\\\r\nSet-Cookie: ä",
-    );
+    let gateway = Gateway::start("");
+    let name = "\"><img src=x>'&?#%41\\\r\nSet-Cookie: ä";
     let root = gateway.add(&[(format!("{name}/{name}.txt"), "<html>")], &[]);
     let folder = gateway
         .get(&entry_links(&gateway.ipfs(&root, "/"))[0], &[])
@@ -172,7 +171,9 @@ fn the_pages_of_a_listing_have_every_entry_once() {
     for (width, is_sharded) in [(4, false), (120, true)] {
         let files: Vec<_> = (0..2100).map(|n| (format!("{n:0width$}"), "")).collect();
         let root = gateway.add(&files, &[]);
-        let (mut names, mut counts, mut next) = (Vec::new(), Vec::new(), Some(String::new()));
+        let mut names = Vec::new();
+        let mut counts = Vec::new();
+        let mut next = Some(String::new());
         while let Some(query) = next {
             let page = gateway.ipfs(&root, &format!("/{query}"));
             assert_eq!(page.text().contains("not in order of names"), is_sharded);

@@ -164,10 +164,8 @@ impl Answer {
             .windows(4)
             .position(|four| four == b"\r\n\r\n")
             .expect("a response has a head");
-        let (head, mut rest) = (
-            String::from_utf8(all[..end].to_vec()).unwrap(),
-            &all[end + 4..],
-        );
+        let head = String::from_utf8(all[..end].to_vec()).unwrap();
+        let mut rest = &all[end + 4..];
         let mut answer = Answer {
             status: head[9..12].parse().unwrap(),
             head,

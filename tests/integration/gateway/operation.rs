@@ -64,11 +64,9 @@ fn only_known_hosts_are_served_and_never_the_api() {
 
 #[test]
 fn content_of_peers_is_fetched_unless_only_local_content_is_served() {
-    let (local, all, data) = (
-        Gateway::start("serve: local"),
-        Gateway::start(""),
-        counting(300_000),
-    );
+    let local = Gateway::start("serve: local");
+    let all = Gateway::start("");
+    let data = counting(300_000);
     all.run(&["swarm", "connect", &local.daemon.address()]);
     let root = local.add(
         &[("a", &data[..]), ("in/b", &data[1..])],
@@ -169,10 +167,8 @@ fn denied_content_is_gone_in_every_form() {
         ("_redirects", "/r /b/path 200"),
     ];
     let root = gateway.add(&files, &[]);
-    let (block, lists) = (
-        gateway.cid_of(&root, "a/index.html"),
-        gateway.daemon.repo.join("denylists"),
-    );
+    let block = gateway.cid_of(&root, "a/index.html");
+    let lists = gateway.daemon.repo.join("denylists");
     fs::create_dir_all(&lists).unwrap();
     fs::write(
         lists.join("own.deny"),

@@ -27,10 +27,8 @@ struct Site {
 impl Site {
     fn start(tasks: &Value, script: &str, start: Start) -> Site {
         let folder = tempfile::tempdir().unwrap();
-        let (dir, settings) = (
-            folder.path().to_str().unwrap(),
-            folder.path().join("settings.yaml"),
-        );
+        let dir = folder.path().to_str().unwrap();
+        let settings = folder.path().join("settings.yaml");
         fs::write(folder.path().join("script"), script.replace("DIR", dir)).unwrap();
         fs::write(
             &settings,
@@ -69,11 +67,10 @@ impl Site {
     }
 
     fn admit(&self, role: &str, tasks: &Value, script: &str) -> Site {
-        let (token, address) = (
-            self.daemon
-                .json(&["cluster", "token", "create", "--role", role]),
-            self.daemon.address(),
-        );
+        let token = self
+            .daemon
+            .json(&["cluster", "token", "create", "--role", role]);
+        let address = self.daemon.address();
         Site::start(
             tasks,
             script,

@@ -103,10 +103,8 @@ fn neither_links_nor_settings_open_the_sandbox() {
 #[test]
 fn a_kernel_without_landlock_runs_no_sandboxed_handler() {
     // The daemon inherits the filter from the test's thread.
-    let (calls, absent) = (
-        [(libc::SYS_landlock_create_ruleset, vec![])],
-        SeccompAction::Errno(libc::ENOSYS as u32),
-    );
+    let calls = [(libc::SYS_landlock_create_ruleset, vec![])];
+    let absent = SeccompAction::Errno(libc::ENOSYS as u32);
     let filter = SeccompFilter::new(
         calls.into(),
         SeccompAction::Allow,

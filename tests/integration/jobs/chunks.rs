@@ -4,7 +4,8 @@ use super::world::{World, failed, failed_entries, text};
 
 #[test]
 fn only_the_bad_entries_of_a_chunk_fail() {
-    let (world, bad) = (World::new(), ["007", "008", "250", "499"]);
+    let world = World::new();
+    let bad = ["007", "008", "250", "499"];
     world.files("in", 500);
     bad.iter()
         .for_each(|name| world.write(&format!("in/{name}"), "bad file\n"));

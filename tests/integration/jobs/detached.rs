@@ -137,10 +137,8 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     world.files("in", 2);
     world.write("in/last", "wait here\n");
     let master = world.master();
-    let (leecher, id) = (
-        world.join(&master, "leecher", "leecher"),
-        detach(&world, &master),
-    );
+    let leecher = world.join(&master, "leecher", "leecher");
+    let id = detach(&world, &master);
     let mut logs = binary()
         .args(["--api-url", &leecher.api, "job", "logs", &id, "-f"])
         .stdout(Stdio::piped())
@@ -235,11 +233,9 @@ fn a_key_names_one_job_and_the_list_has_pages() {
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
-    let (world, root, mut files) = (
-        World::new(),
-        std::path::Path::new(env!("CARGO_MANIFEST_DIR")),
-        Vec::new(),
-    );
+    let world = World::new();
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut files = Vec::new();
     let mut open = ["src", "docs", "tests/integration"]
         .map(|folder| root.join(folder))
         .to_vec();

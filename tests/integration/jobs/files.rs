@@ -11,7 +11,8 @@ fn a_sent_program_runs_once_for_each_matching_file() {
         .iter()
         .for_each(|name| world.write(&format!("in/{name}"), name));
     world.write("shout", "#!/bin/sh\ntr a-z A-Z\n");
-    let (master, out) = (world.master(), world.path("out"));
+    let master = world.master();
+    let out = world.path("out");
     let run = [
         "job",
         "run",
@@ -72,17 +73,15 @@ fn stages_of_a_job_file_have_their_own_inputs_parameters_and_retries() {
             .flat_map(u16::to_le_bytes)
             .collect::<Vec<_>>(),
     );
-    let (master, run) = (
-        world.master(),
-        [
-            "job",
-            "run",
-            "--file",
-            &world.path("job.yaml"),
-            "-o",
-            &world.path("out"),
-        ],
-    );
+    let master = world.master();
+    let run = [
+        "job",
+        "run",
+        "--file",
+        &world.path("job.yaml"),
+        "-o",
+        &world.path("out"),
+    ];
     master.ok(&run);
     assert_eq!(
         world.read("out/params.json"),

@@ -26,14 +26,14 @@ use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
 
 #[test]
 fn the_tasks_of_a_job_run_where_their_entries_are() {
-    let (cluster, folder) = (Cluster::start(1, 2), tempfile::tempdir().unwrap());
-    let (master, mut files) = (&cluster.masters[0], Vec::new());
+    let cluster = Cluster::start(1, 2);
+    let folder = tempfile::tempdir().unwrap();
+    let master = &cluster.masters[0];
+    let mut files = Vec::new();
     master.ok(&["files", "mkdir", "/all"]);
     for number in 0..12 {
-        let (path, holder) = (
-            folder.path().join(number.to_string()),
-            usize::from(number % 3 == 0),
-        );
+        let path = folder.path().join(number.to_string());
+        let holder = usize::from(number % 3 == 0);
         fs::write(&path, format!("file {number}")).unwrap();
         let cid = cluster.workers[holder].json(&["add", path.to_str().unwrap()])["cid"]
             .as_str()
@@ -89,7 +89,8 @@ fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
 
 #[test]
 fn a_job_says_what_its_tasks_wait_for() {
-    let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(1, 0);
+    let folder = tempfile::tempdir().unwrap();
     let master = &cluster.masters[0];
     fs::write(folder.path().join("one"), "one").unwrap();
     let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
@@ -124,11 +125,13 @@ fn a_job_says_what_its_tasks_wait_for() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_job_outlives_its_leader_and_a_worker() {
     const TASKS: usize = 600;
-    let (mut cluster, folder) = (Cluster::start(3, 2), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(3, 2);
+    let folder = tempfile::tempdir().unwrap();
     (0..TASKS).for_each(|number| {
         fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap()
     });
-    let (doomed, author) = (cluster.workers.remove(0), cluster.workers.remove(0));
+    let doomed = cluster.workers.remove(0);
+    let author = cluster.workers.remove(0);
     let over = author.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
         .as_str()
         .unwrap()
@@ -176,7 +179,8 @@ fn a_job_outlives_its_leader_and_a_worker() {
 
 #[test]
 fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
-    let (mut cluster, folder) = (Cluster::start(1, 1), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(1, 1);
+    let folder = tempfile::tempdir().unwrap();
     // The worker is too slow to pass on its result.
     let repo = cluster.workers.remove(0).stop();
     let settings = repo.join("slow.yaml");
@@ -236,8 +240,10 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
 /// An announcement takes some forty requests in a large cluster, and a job's author knows where its results are.
 #[test]
 fn the_results_of_a_job_are_not_announced_but_can_be_read() {
-    let (cluster, folder) = (Cluster::start(1, 1), tempfile::tempdir().unwrap());
-    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let cluster = Cluster::start(1, 1);
+    let folder = tempfile::tempdir().unwrap();
+    let master = &cluster.masters[0];
+    let worker = &cluster.workers[0];
     for number in 0..5 {
         fs::write(
             folder.path().join(number.to_string()),

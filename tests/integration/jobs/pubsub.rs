@@ -42,10 +42,8 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
         .repo(world.path("client"))
         .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let node = builder.start().await.unwrap();
-    let (cluster, gossip) = (
-        &node.online().unwrap().cluster,
-        node.online().unwrap().net.gossip(),
-    );
+    let cluster = &node.online().unwrap().cluster;
+    let gossip = node.online().unwrap().net.gossip();
     cluster
         .join(
             vec![master.address().parse().unwrap()],

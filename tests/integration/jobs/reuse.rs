@@ -32,10 +32,8 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
     );
     world.write("in/deep/0", "the new first\n");
     world.write("in/deep/100", "changed\n");
-    let (job, again) = (
-        world.join(&master, "leecher", "leecher").json(&run),
-        world.processed(),
-    );
+    let job = world.join(&master, "leecher", "leecher").json(&run);
+    let again = world.processed();
     assert!(
         (2..=8).contains(&again.len()) && job["reused"] == 200 - again.len(),
         "{again:?} {job}"

@@ -157,10 +157,8 @@ fn an_update_keeps_the_old_content_until_the_new_is_copied() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, publisher) = (
-        founder(&folder.path().join("master"), &[]),
-        lone(&folder.path().join("publisher"), &[]),
-    );
+    let master = founder(&folder.path().join("master"), &[]);
+    let publisher = lone(&folder.path().join("publisher"), &[]);
     publisher.ok(&["connect", &master.address()]);
     let name = format!("/ipns/{}", publisher.peer);
     let publish = |content: &str| {
@@ -193,7 +191,8 @@ fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
     // No DHT server has the record any more.
     let repo = master.stop();
     std::fs::remove_dir_all(repo.join("soft")).unwrap();
-    let (master, reader) = (lone(&repo, &[]), lone(&folder.path().join("reader"), &[]));
+    let master = lone(&repo, &[]);
+    let reader = lone(&folder.path().join("reader"), &[]);
     reader.ok(&["connect", &master.address()]);
     until("the name resolves", || {
         reader.run(&["cat", &name]).stdout == b"second"

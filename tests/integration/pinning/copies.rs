@@ -29,9 +29,8 @@ fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn losing_a_whole_zone_loses_no_pin() {
-    let (folder, zone) = (tempfile::tempdir().unwrap(), |name| {
-        [("IPFS_KIT_NODE_ZONE", name)]
-    });
+    let folder = tempfile::tempdir().unwrap();
+    let zone = |name| [("IPFS_KIT_NODE_ZONE", name)];
     let leader = founder(&folder.path().join("master-a"), &zone("a"));
     run(&leader, "cluster config set pins.repair_delay 1");
     let masters = ["b", "c"].map(|name| member(&leader, name, "master", &zone(name)));
@@ -90,10 +89,8 @@ fn a_larger_worker_gets_more_copies() {
 }
 
 fn metric(daemon: &Daemon, name: &str) -> u64 {
-    let (metrics, name) = (
-        http(daemon, "GET /metrics", &[], "").2,
-        format!("ipfs_kit_scrub_{name}_total "),
-    );
+    let metrics = http(daemon, "GET /metrics", &[], "").2;
+    let name = format!("ipfs_kit_scrub_{name}_total ");
     metrics
         .lines()
         .find_map(|line| line.strip_prefix(&name)?.parse().ok())
@@ -131,7 +128,8 @@ fn the_scrub_repairs_a_copy_that_nobody_reads_within_its_rate() {
         (1, true)
     );
     worker.ok(&["repo", "verify"]);
-    let (passes, hashed) = (metric(&worker, "passes"), metric(&worker, "bytes"));
+    let passes = metric(&worker, "passes");
+    let hashed = metric(&worker, "bytes");
     until("the pass ends", || metric(&worker, "passes") > passes);
     assert!(began.elapsed().as_secs_f64() >= 1.0 + hashed as f64 / 300_000.0);
 }

@@ -7,10 +7,8 @@ use super::*;
 #[test]
 fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
     let folder = tempfile::tempdir().unwrap();
-    let (master, file) = (
-        founder(&folder.path().join("master"), &[]),
-        folder.path().join("pins.json"),
-    );
+    let master = founder(&folder.path().join("master"), &[]);
+    let file = folder.path().join("pins.json");
     let pins = [
         json!({"cid": inline(0), "name": "Größe", "metadata": {"k": "v"}, "expire_at": "2100-01-01T01:00:00+01:00",
             "replication_factor_min": 2, "replication_factor_max": 3, "type": "pin", "allocations": []}),
@@ -19,10 +17,8 @@ fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
         json!({"cid": inline(2), "expire_at": "2020-01-01T00:00:00Z"}),
         json!({"cid": inline(3), "type": "shard-pin"}),
     ];
-    let (lines, command) = (
-        pins.each_ref().map(Value::to_string).join("\r\n"),
-        format!("cluster pin import {}", file.display()),
-    );
+    let lines = pins.each_ref().map(Value::to_string).join("\r\n");
+    let command = format!("cluster pin import {}", file.display());
     for (last, why) in [
         (r#"{"cid": "x"}"#, "pin 5"),
         (r#"{"cid": "#, "line 5"),

@@ -46,10 +46,8 @@ fn founder(repo: &Path, env: &[(&str, &str)]) -> Daemon {
 }
 
 fn member(master: &Daemon, name: &str, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let (token, address) = (
-        text(&run(master, &format!("cluster token create --role {role}"))["token"]),
-        master.address(),
-    );
+    let token = text(&run(master, &format!("cluster token create --role {role}"))["token"]);
+    let address = master.address();
     let start = Start {
         join: Some((&address, &token, role)),
         env: env.to_vec(),

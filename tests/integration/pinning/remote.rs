@@ -17,11 +17,9 @@ fn endpoint(server: &Daemon) -> String {
 fn content_is_pinned_found_and_removed_at_a_service() {
     let folder = tempfile::tempdir().unwrap();
     let [server, client] = ["server", "client"].map(|name| lone(&folder.path().join(name), &[]));
-    let (key, url, cid) = (
-        token(&server, "ann --max-bytes 100"),
-        endpoint(&server),
-        add(&client, "kept elsewhere"),
-    );
+    let key = token(&server, "ann --max-bytes 100");
+    let url = endpoint(&server);
+    let cid = add(&client, "kept elsewhere");
     run(&client, &format!("pin remote service add good {url} {key}"));
     run(
         &client,
@@ -112,10 +110,8 @@ fn content_is_pinned_found_and_removed_at_a_service() {
 fn a_long_list_is_read_in_pages_from_a_throttling_service() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone(folder.path(), &[]);
-    let (ann, mut cids) = (
-        Tenant(&node, token(&node, "ann")),
-        Vec::from_iter((0..1_010).map(inline)),
-    );
+    let ann = Tenant(&node, token(&node, "ann"));
+    let mut cids = Vec::from_iter((0..1_010).map(inline));
     cids.iter()
         .for_each(|cid| drop(ann.post("", json!({"cid": cid}))));
     cids.reverse();

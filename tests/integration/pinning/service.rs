@@ -59,7 +59,8 @@ fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
         .map(|name| Tenant(server, token(server, name)));
     let [shared, other] = [1, 2].map(|byte| add(&source, [byte; 600]));
     let pin = |cid: &str| json!({"cid": cid, "origins": [source.address()]});
-    let (anns, bobs) = (ann.post("", pin(&shared)), bob.post("", pin(&shared)));
+    let anns = ann.post("", pin(&shared));
+    let bobs = bob.post("", pin(&shared));
     assert_eq!(ann.wait(&anns, "pinned")["info"]["dag_size"], "600");
     bob.wait(&bobs, "pinned");
     assert_eq!(
@@ -199,11 +200,10 @@ fn lists_filter_count_and_page_as_specified() {
 #[test]
 fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
-    let (node, source) = (
-        lone(&folder.path().join("node"), &[]),
-        lone(&folder.path().join("source"), &[]),
-    );
-    let (key, cid) = (token(&node, "ann"), add(&source, "fetched after the crash"));
+    let node = lone(&folder.path().join("node"), &[]);
+    let source = lone(&folder.path().join("source"), &[]);
+    let key = token(&node, "ann");
+    let cid = add(&source, "fetched after the crash");
     let path = Tenant(&node, key.clone()).post("", json!({"cid": cid}));
     let node = lone(&node.kill(), &[]);
     source.ok(&["connect", &node.address()]);

@@ -89,11 +89,9 @@ fn references(daemon: &Daemon, name: &str) -> Vec<Value> {
 #[test]
 fn versions_share_files_and_outlast_a_collection_and_a_kill() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, one, two) = (
-        alone(folder.path(), "repo"),
-        files(folder.path(), "one"),
-        files(folder.path(), "two"),
-    );
+    let daemon = alone(folder.path(), "repo");
+    let one = files(folder.path(), "one");
+    let two = files(folder.path(), "two");
     let data = daemon.json(&["dataset", "push", "net", &format!("{one}/note")]);
     assert_eq!(
         daemon.ok(&["cat", &format!("{}/note", data["cid"].as_str().unwrap())]),
@@ -197,8 +195,10 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
 
 #[test]
 fn other_members_continue_a_history_and_keep_its_files() {
-    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start(1, 1));
-    let (master, worker) = (&cluster.masters[0], cluster.workers.remove(0));
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(1, 1);
+    let master = &cluster.masters[0];
+    let worker = cluster.workers.remove(0);
     let first = worker.json(&[
         "model",
         "push",
@@ -323,7 +323,8 @@ fn a_lone_node_gives_no_number_twice() {
 #[test]
 fn samples_are_listed_and_read_together() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, one) = (alone(folder.path(), "repo"), files(folder.path(), "one"));
+    let daemon = alone(folder.path(), "repo");
+    let one = files(folder.path(), "one");
     let root = daemon.json(&["add", "-r", &one])["cid"].take();
     let (_, _, page) = http(
         &daemon,
@@ -331,10 +332,8 @@ fn samples_are_listed_and_read_together() {
         &[],
         "",
     );
-    let (page, large): (Value, _) = (
-        page.parse().unwrap(),
-        fs::read_to_string(format!("{one}/deep/weights")).unwrap(),
-    );
+    let page: Value = page.parse().unwrap();
+    let large = fs::read_to_string(format!("{one}/deep/weights")).unwrap();
     assert_eq!(
         (&page["paths"], &page["sizes"]),
         (&json!(["note", "deep/weights"]), &json!([3, large.len()]))

@@ -107,15 +107,17 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
     } else {
         Box::new(BufReader::new(File::open(file)?))
     };
-    let (mut output, mut pools, mut batch) =
-        (ImportOutput::default(), BTreeSet::new(), String::new());
+    let mut output = ImportOutput::default();
+    let mut pools = BTreeSet::new();
+    let mut batch = String::new();
     let mut requests = BufWriter::new(tempfile::tempfile()?);
     let mut write =
         |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
     for (number, pin) in (1u64..).zip(pin_set::read(input)?) {
         let pin = pin.map_err(|error| format!("{error}; {FORMATS}"))?;
-        let (is_shard, is_direct, has_too_many) =
-            (pin.is_shard(), pin.is_direct(), pin.has_too_many_copies());
+        let is_shard = pin.is_shard();
+        let is_direct = pin.is_direct();
+        let has_too_many = pin.has_too_many_copies();
         let is_owned = pin.is_owned();
         let pin = pin
             .converted()

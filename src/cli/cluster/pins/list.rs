@@ -86,18 +86,14 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
             .filter_map(|(name, value)| Some((name, value.as_deref()?))),
     );
     filters.extend(args.label.iter().map(|label| ("label", label.as_str())));
-    let (mut listing, mut after, mut left) = (
-        Listing::new(context),
-        args.after,
-        args.limit.map(NonZeroUsize::get),
-    );
+    let mut listing = Listing::new(context);
+    let mut after = args.after;
+    let mut left = args.limit.map(NonZeroUsize::get);
     // Scripts read one CID a line.
     let is_bare = context.common.quiet || !(args.long || std::io::stdout().is_terminal());
     while left != Some(0) {
-        let (limit, mut query) = (
-            left.map(|left| left.to_string()),
-            [&filters[..], &[("details", "true")]].concat(),
-        );
+        let limit = left.map(|left| left.to_string());
+        let mut query = [&filters[..], &[("details", "true")]].concat();
         let paging = [("after", &after), ("state", &args.state), ("limit", &limit)];
         query.extend(
             paging

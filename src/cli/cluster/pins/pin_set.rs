@@ -90,10 +90,8 @@ impl Exported {
         };
         let copies = number(self.replication_factor_max);
         let min_copies = copies.and(number(self.replication_factor_min));
-        let (name, labels) = (
-            self.name.filter(|name| !name.is_empty()),
-            self.metadata.unwrap_or_default(),
-        );
+        let name = self.name.filter(|name| !name.is_empty());
+        let labels = self.metadata.unwrap_or_default();
         Ok(ImportedPin {
             cid,
             name,

@@ -58,7 +58,8 @@ pub async fn run(
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    let (mut removed, mut cids) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut cids = Vec::new();
     if all {
         let _: ClusterPinsReply = client
             .post_json(ROUTE, &json!({"cids": [], "owner": owner, "all": true}))
@@ -78,7 +79,9 @@ pub async fn run(
             cids.push(cid_of(client, context, argument).await?);
         }
     }
-    let (mut unknown, mut problems, mut sent) = (Vec::new(), Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    let mut problems = Vec::new();
+    let mut sent = Vec::new();
     let is_removed = |pin: &ReplicasReply, entry: &EntryReply| {
         let has_name = name
             .as_deref()

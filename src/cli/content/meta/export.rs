@@ -84,10 +84,8 @@ async fn table(client: &Client) -> Result<(), Failure> {
     let lines = |records: Vec<MetaRecord>| {
         let mut out = Vec::new();
         for mut record in records {
-            let (author, time) = (
-                record.author.take().unwrap_or_default(),
-                record.time.take().unwrap_or_default(),
-            );
+            let author = record.author.take().unwrap_or_default();
+            let time = record.time.take().unwrap_or_default();
             let (cid, record) = record
                 .read()
                 .map_err(|error| Failure::new(error.to_string()))?;

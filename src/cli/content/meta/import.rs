@@ -126,8 +126,11 @@ pub async fn store(
     records: impl Iterator<Item = Result<MetaRecord, String>>,
     client: &Client,
 ) -> Result<MetaImported, Failure> {
-    let (mut sent, mut total) = (FuturesOrdered::new(), 0);
-    let (mut waiting, mut size, mut wrong) = (Vec::new(), 0, None);
+    let mut sent = FuturesOrdered::new();
+    let mut total = 0;
+    let mut waiting = Vec::new();
+    let mut size = 0;
+    let mut wrong = None;
     for record in records.map_while(|record| record.map_err(|why| wrong = Some(why)).ok()) {
         let bytes = serde_json::to_vec(&record).map_or(0, |json| json.len());
         if size + bytes > REQUEST_BYTES {

@@ -143,7 +143,8 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             limit,
             explain,
         } => {
-            let (text, limit) = (conditions.join(" "), limit.to_string());
+            let text = conditions.join(" ");
+            let limit = limit.to_string();
             let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
             let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
             rebase(&mut output.records, context)?;

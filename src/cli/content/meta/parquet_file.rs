@@ -60,7 +60,8 @@ pub async fn export(client: &Client) -> Result<(), Failure> {
         Ok(())
     };
     pages(client, types).await?;
-    let (mut file, mut group) = (begin(&properties).map_err(failed)?, Vec::new());
+    let mut file = begin(&properties).map_err(failed)?;
+    let mut group = Vec::new();
     let write = |records| {
         group.extend(records);
         if group.len() >= GROUP {
@@ -147,7 +148,9 @@ impl Group<'_> {
         &mut self,
         cell: &dyn Fn(&MetaRecord) -> Vec<T::T>,
     ) -> Result<(), ParquetError> {
-        let (mut values, mut defined, mut repeated) = (Vec::new(), Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut defined = Vec::new();
+        let mut repeated = Vec::new();
         for cell in self.records.iter().map(cell) {
             for position in 0..cell.len().max(1) {
                 defined.push(i16::from(!cell.is_empty()));

@@ -81,8 +81,10 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
         locations,
         properties,
     } = args;
-    let (tags, properties) = (tags.into_iter().collect(), properties.into_iter().collect());
-    let (author, time) = (None, None);
+    let tags = tags.into_iter().collect();
+    let properties = properties.into_iter().collect();
+    let author = None;
+    let time = None;
     let record = MetaRecord {
         cid,
         name,
@@ -113,7 +115,8 @@ pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<()
 
 /// Adds the name, title, size and tags of each record to this node's record about its CID.
 pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
-    let (me, mut records) = (Some(client.id().await?.id), Vec::new());
+    let me = Some(client.id().await?.id);
+    let mut records = Vec::new();
     for MetaRecord {
         cid,
         name,

@@ -50,7 +50,8 @@ impl Api {
 
     /// Starts to answer requests; returns the address.
     pub(super) fn serve(self, node: &Node, serving: &Arc<Serving>) -> Result<Multiaddr, Failure> {
-        let (router, address) = (self.api.router(), self.api.address());
+        let router = self.api.router();
+        let address = self.api.address();
         let mut servers = vec![http::server(self.listener.into(), self.api.tls())];
         servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
         node.tasks()
@@ -64,7 +65,8 @@ impl Api {
 
 /// Writes a temporary file and renames it, so that readers never see a part of the address.
 fn write_api_file(folder: &Path, api: &Multiaddr) -> Result<(), Failure> {
-    let (file, part) = (repo::api_file(folder), folder.join("api.part"));
+    let file = repo::api_file(folder);
+    let part = folder.join("api.part");
     std::fs::write(&part, api.to_string())
         .and_then(|()| std::fs::rename(&part, &file))
         .map_err(|e| Failure::new(format!("cannot write {}: {e}", file.display())))

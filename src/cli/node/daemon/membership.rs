@@ -102,7 +102,9 @@ impl Membership {
 
     /// Returns when the node is a member, if it is to be one.
     pub(super) async fn finish(self, node: &Node) -> Result<(), Failure> {
-        let (cluster, tasks, limit) = (&node.online()?.cluster, node.tasks(), self.limit);
+        let cluster = &node.online()?.cluster;
+        let tasks = node.tasks();
+        let limit = self.limit;
         if let Some(joiner) = self.joiner {
             joiner.finish(node).await?;
         }
@@ -122,10 +124,8 @@ impl Membership {
             tasks.spawn("confirmation of the membership", enrolment.confirm());
         }
         if let Some((needs, token)) = self.auto {
-            let (credential, node) = (
-                self.enrolment.map_or(token, Credential::Secret),
-                node.clone(),
-            );
+            let credential = self.enrolment.map_or(token, Credential::Secret);
+            let node = node.clone();
             tasks.spawn(
                 "role by resources",
                 cluster

@@ -23,10 +23,8 @@ pub(super) async fn start(
     // A server's network belongs to its provider, who may take queries for a scan.
     let mdns = context.settings()?.value(mdns, &config) == Value::Flag(true)
         && connectivity.profile != Profile::Server;
-    let (programs, space) = (
-        context.settings()?.task_programs(&config)?,
-        context.settings()?.metadata_space(&config),
-    );
+    let programs = context.settings()?.task_programs(&config)?;
+    let space = context.settings()?.metadata_space(&config);
     let handlers = Programs::new(context.settings()?, context.search(), config.repo.clone())?;
     let mut own = context.settings()?.own();
     if args.enable_gc {

@@ -73,7 +73,8 @@ fn suggestions(daemons: &Daemons, master: &str, cid: &str) -> Result<String, Str
 async fn create(daemons: &mut Daemons) -> Result<String, String> {
     let step = daemons.reporter.step("A first node founds a cluster");
     let member = daemons.start(MASTERS[0], None).await?;
-    let (peer, address) = (member.peer.clone(), member.address.clone());
+    let peer = member.peer.clone();
+    let address = member.address.clone();
     // With the slower timers, a loaded machine causes no elections.
     let init = daemons
         .ask(MASTERS[0], &["cluster", "init", "--timing", "wan"])
@@ -202,7 +203,8 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
     let task = daemons
         .ask_with_retries(LEECHER, &["task", "submit", "word-count", cid, "--wait"])
         .await?;
-    let (id, state) = (text(&task, "id")?, text(&task, "state")?);
+    let id = text(&task, "id")?;
+    let state = text(&task, "state")?;
     step.say(format!("task {id}"));
     if let (Some(index), Some(by)) = (
         task["accepted_index"].as_u64(),

@@ -288,7 +288,8 @@ fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
             "that identity is not an Ed25519 key, which this repo needs; leave --with-identity out",
         ));
     }
-    let (report, wanted) = (Repo::init_as(repo, key)?, key.public().to_peer_id());
+    let report = Repo::init_as(repo, key)?;
+    let wanted = key.public().to_peer_id();
     if report.peer_id != wanted {
         return Err(Failure::new(format!(
             "the repo {} has an identity already ({}), and it is not replaced: name a new folder with --repo, or leave \
@@ -325,7 +326,8 @@ fn import_keys(
             keys
         }
     };
-    let (ours, mut names) = (Keys::of(repo), Vec::new());
+    let ours = Keys::of(repo);
+    let mut names = Vec::new();
     for (name, key) in keys {
         match ours.put(&name, &key) {
             Ok(_) => names.push(name),

@@ -45,7 +45,8 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
         .with_timeout(Some(REQUEST_LIMIT));
     // A wrong address or token is an ordinary error, before the screen is taken over.
     client.id().await?;
-    let (mut stop, tasks) = (Stop::listen()?, Tasks::new());
+    let mut stop = Stop::listen()?;
+    let tasks = Tasks::new();
     let _sampling = tasks.stop_on_drop();
     let failed = |error| Failure::new(format!("cannot use the terminal: {error}"));
     let mut terminal = ratatui::try_init().map_err(failed)?;

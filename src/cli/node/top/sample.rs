@@ -75,7 +75,8 @@ pub struct Task {
 
 pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
     let (sender, samples) = mpsc::channel(2);
-    let (node_client, node_sender) = (client.clone(), sender.clone());
+    let node_client = client.clone();
+    let node_sender = sender.clone();
     tasks.spawn("node samples", async move {
         while node_sender
             .send(Sample::Node(node(&node_client).await))

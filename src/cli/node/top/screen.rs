@@ -127,19 +127,15 @@ impl Screen {
     }
 
     fn summary(&self) -> Vec<Line<'static>> {
-        let (
-            Node {
-                role,
-                uptime,
-                peers,
-                block_bytes,
-            },
-            (verdict, color, reasons),
-        ) = (&self.node, self.health());
-        let (role, up) = (
-            role.as_deref().unwrap_or("peer"),
-            span((uptime * 1000.0) as u64),
-        );
+        let Node {
+            role,
+            uptime,
+            peers,
+            block_bytes,
+        } = &self.node;
+        let (verdict, color, reasons) = self.health();
+        let role = role.as_deref().unwrap_or("peer");
+        let up = span((uptime * 1000.0) as u64);
         let facts = printable(&format!(
             "  {role}   up {up}   peers {peers}   stored {}",
             bytes(*block_bytes)

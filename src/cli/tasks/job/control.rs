@@ -221,7 +221,8 @@ async fn change(
 }
 
 async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Failure> {
-    let (mut output, mut next) = (ListOutput { jobs: Vec::new() }, Some(String::new()));
+    let mut output = ListOutput { jobs: Vec::new() };
+    let mut next = Some(String::new());
     while let Some(after) = next {
         let page: JobList = client
             .get_json("/api/v1/jobs", &[("state", state), ("after", &after)])
@@ -240,10 +241,8 @@ async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Fai
 }
 
 async fn wait(client: &Client, context: &Context, id: &str) -> Result<JobStatus, Failure> {
-    let (line, mut reporter) = (
-        Line::new(context, "waiting for the job's end".into()),
-        Reporter::default(),
-    );
+    let line = Line::new(context, "waiting for the job's end".into());
+    let mut reporter = Reporter::default();
     let waiting = async {
         let client = client.clone().with_timeout(None);
         loop {

@@ -66,23 +66,19 @@ fn first_entry(task: &FailedTask) -> String {
 }
 
 pub fn outcome(output: &JobOutput) -> String {
-    let (
-        JobOutput {
-            cid,
-            entries,
-            tasks,
-            failed,
-            reused,
-            ..
-        },
-        mut text,
-    ) = (output, String::new());
+    let JobOutput {
+        cid,
+        entries,
+        tasks,
+        failed,
+        reused,
+        ..
+    } = output;
+    let mut text = String::new();
     for task in failed.iter().take(MAX_FAILED) {
-        let (id, count, first) = (
-            task.id.as_deref().unwrap_or("a task"),
-            task.entries.len(),
-            first_entry(task),
-        );
+        let id = task.id.as_deref().unwrap_or("a task");
+        let count = task.entries.len();
+        let first = first_entry(task);
         let _ = writeln!(
             text,
             "failed: {id}, with {count} entries from '{first}' on: {}",
@@ -96,7 +92,8 @@ pub fn outcome(output: &JobOutput) -> String {
             failed.len() - MAX_FAILED
         );
     }
-    let (done, reused) = (tasks - failed.len(), counted(*reused, "of them reused"));
+    let done = tasks - failed.len();
+    let reused = counted(*reused, "of them reused");
     let pushed = output
         .pushed
         .as_ref()
@@ -121,11 +118,9 @@ fn stage(stage: &JobStage) -> String {
     if *tasks == 0 {
         return format!("{name}: {}", state.name());
     }
-    let (failed, reused, left) = (
-        counted(*failed, "failed"),
-        counted(*reused, "of them reused"),
-        left(stage.seconds_left),
-    );
+    let failed = counted(*failed, "failed");
+    let reused = counted(*reused, "of them reused");
+    let left = left(stage.seconds_left);
     format!(
         "{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}",
         state.name()
@@ -183,7 +178,8 @@ pub fn status(job: &JobStatus) -> String {
 }
 
 pub fn row(job: &JobStatus) -> String {
-    let (state, tasks) = (job.state.name(), format!("{}/{}", job.ended, job.tasks));
+    let state = job.state.name();
+    let tasks = format!("{}/{}", job.ended, job.tasks);
     format!(
         "{} {state:<9} {} {tasks:>11} {}",
         job.id,

@@ -221,10 +221,8 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         .clone()
         .with_timeout(context.timeout_or(None))
         .without_cid_base();
-    let (mut stop, line) = (
-        Stop::listen()?,
-        Line::new(context, "reading the input".to_owned()),
-    );
+    let mut stop = Stop::listen()?;
+    let line = Line::new(context, "reading the input".to_owned());
     let running = async {
         Packer {
             client: &client,

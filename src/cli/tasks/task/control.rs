@@ -168,7 +168,8 @@ pub async fn run(
 }
 
 async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result<(), Failure> {
-    let (mut listing, mut after) = (Listing::new(context), None::<String>);
+    let mut listing = Listing::new(context);
+    let mut after = None::<String>;
     loop {
         let query = [("state", state), ("after", after.as_deref())];
         let query: Vec<_> = query
@@ -197,7 +198,8 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
 }
 
 async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failure> {
-    let (mut listing, mut seen) = (Listing::live(context), 0);
+    let mut listing = Listing::live(context);
+    let mut seen = 0;
     // Each request has the time limit too.
     let wait_ms = context
         .timeout()
@@ -244,7 +246,9 @@ async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failu
 }
 
 async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Result<(), Failure> {
-    let (mut attempt, mut offset, mut until) = (None::<String>, 0, None);
+    let mut attempt = None::<String>;
+    let mut offset = 0;
+    let mut until = None;
     loop {
         let from = offset.to_string();
         let mut query = vec![("id", id), ("offset", from.as_str())];

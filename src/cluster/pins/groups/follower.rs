@@ -207,7 +207,8 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
     let mut stale = true;
     loop {
         if stale {
-            let (progress, raft) = (tracker.progress.clone(), tracker.raft.clone());
+            let progress = tracker.progress.clone();
+            let raft = tracker.raft.clone();
             match crate::base::spawn_blocking(move || reload(&progress, &raft)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(e)) => return tracing::error!("the placement of pins cannot be read: {e}"),
@@ -240,12 +241,11 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn results_change_their_group_only_if_they_are_copied() {
-        let (master, limit) = (Node::with_kinds(&["echo"]).await, Duration::from_secs(60));
+        let master = Node::with_kinds(&["echo"]).await;
+        let limit = Duration::from_secs(60);
         master.cluster.init().await.unwrap();
-        let (raft, cid) = (
-            master.cluster.raft().unwrap(),
-            Cid::try_from("bafkqaaa").unwrap(),
-        );
+        let raft = master.cluster.raft().unwrap();
+        let cid = Cid::try_from("bafkqaaa").unwrap();
         let task = master
             .cluster
             .submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit)
@@ -264,11 +264,9 @@ mod tests {
             .unwrap();
             progress.groups.borrow().pins_version(Group::of(&id)) == 7
         };
-        let (result, deleted_result, removed_pin) = (
-            PinId(task.id.0),
-            PinId([9; 32]),
-            Pool::default().pin_id(&cid),
-        );
+        let result = PinId(task.id.0);
+        let deleted_result = PinId([9; 32]);
+        let removed_pin = Pool::default().pin_id(&cid);
         assert_eq!(
             [result, deleted_result, removed_pin].map(|id| changes(id, false)),
             [false, false, true]

@@ -54,7 +54,9 @@ fn group() -> Group {
 
 #[test]
 fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
-    let (mut groups, stays, returns) = (Groups::default(), NodeId(1), NodeId(2));
+    let mut groups = Groups::default();
+    let stays = NodeId(1);
+    let returns = NodeId(2);
     groups.set_holders(0, 5, [(group(), vec![stays, returns])].into());
     groups.set_holders(0, 6, [(group(), vec![stays])].into());
     groups.set_holders(0, 7, [(group(), vec![stays, returns])].into());
@@ -114,7 +116,9 @@ fn a_pin_whose_only_copy_is_damaged_keeps_its_group_from_moving() {
 /// Otherwise the others would count as complete, and the lost holder be dropped with the only copy.
 #[test]
 fn a_lost_holder_may_have_a_failed_pin_unless_another_holder_is_leaving() {
-    let (leader, failed, silent) = (Progress::default(), NodeId(1), NodeId(2));
+    let leader = Progress::default();
+    let failed = NodeId(1);
+    let silent = NodeId(2);
     leader
         .groups
         .send_modify(|groups| groups.set_holders(0, 1, [(group(), vec![failed, silent])].into()));
@@ -168,7 +172,8 @@ impl Worker {
             Call::None => {
                 let missing =
                     Vec::from_iter(self.groups.first().filter(|_| !self.has_copy).map(|_| PIN));
-                let (groups, open) = (self.groups.clone(), missing.len() as u64);
+                let groups = self.groups.clone();
+                let open = missing.len() as u64;
                 Call::Reporting(ReplicaReport {
                     groups,
                     missing,
@@ -205,7 +210,8 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
     use Fitness::{Away, Failing, Fit, Leaving, Lost};
     let mut given_up = 0;
     for seed in 0..200 {
-        let (rng, leader) = (&mut StdRng::seed_from_u64(seed), Progress::default());
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let leader = Progress::default();
         let min = rng.random_range(1..3);
         let target = min + rng.random_range(0..2);
         let copies = Copies {
@@ -224,7 +230,9 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
         // The copies that must stay: fewer than the target only once the leader has had too few members for it.
         let mut floor = target;
         for index in 10..1_500 {
-            let (size, before, calm) = (nodes.len(), count(&nodes), index > 800);
+            let size = nodes.len();
+            let before = count(&nodes);
+            let calm = index > 800;
             let (node, worker) = &mut nodes[rng.random_range(0..size)];
             match rng.random_range(if calm { 6 } else { 0 }..64) {
                 0 if size < 5 => {

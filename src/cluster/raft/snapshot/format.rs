@@ -201,7 +201,8 @@ pub(super) fn write_as(
     let mut meta: Option<SnapshotMetaOf> = None;
     let mut rows = Vec::with_capacity(FRAME_BYTES + 4096);
     let mut hash = StateHash::new(tables);
-    let (mut unchecked, mut unsupported) = (0, false);
+    let mut unchecked = 0;
+    let mut unsupported = false;
     let all: Vec<&str> = [RAFT_TABLE]
         .into_iter()
         .chain(live.iter().copied())

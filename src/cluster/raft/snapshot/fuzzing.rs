@@ -54,11 +54,15 @@ pub(crate) fn fuzz(data: &[u8]) {
     }
     let _ = read(&any, |_, _, _| {});
     // Rows.
-    let (mut rows, mut expected, mut hash, mut at) =
-        (Vec::new(), Vec::new(), StateHash::new(&TABLES_1), 0);
+    let mut rows = Vec::new();
+    let mut expected = Vec::new();
+    let mut hash = StateHash::new(&TABLES_1);
+    let mut at = 0;
     while !input.is_empty() {
         at = (at + usize::from(input.byte() % 3)).min(TABLES_1.len() - 1);
-        let (name, key, value) = (TABLES_1[at], input.counted(), input.counted());
+        let name = TABLES_1[at];
+        let key = input.counted();
+        let value = input.counted();
         hash.row(name.as_bytes(), key, value)
             .expect("tables in their order");
         write_row(&mut rows, name, key, value);

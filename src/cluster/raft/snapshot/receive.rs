@@ -160,11 +160,9 @@ impl RaftServer {
         reader: &mut Reader,
         mut writer: Option<&mut Writer>,
     ) -> Result<(PathBuf, SnapshotMetaOf, Batch), String> {
-        let (home, name, bytes) = (
-            self.machine.snapshots().clone(),
-            offered.name.clone(),
-            offered.bytes,
-        );
+        let home = self.machine.snapshots().clone();
+        let name = offered.name.clone();
+        let bytes = offered.bytes;
         let opened = blocking(move || {
             let (path, file, have) = home.partial.open(&name)?;
             // The new state needs as much again, and until it has replaced the old one still more.

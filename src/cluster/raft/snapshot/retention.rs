@@ -119,7 +119,8 @@ fn is_worth_a_snapshot(state_bytes: u64, intervals: u64, log_bytes: u64) -> bool
 pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: SnapshotPolicy) {
     let snapshots = machine.snapshots().clone();
     let mut metrics = raft.metrics();
-    let (mut asked_upto, mut asked_at) = (0, None::<(u64, Instant)>);
+    let mut asked_upto = 0;
+    let mut asked_at = None::<(u64, Instant)>;
     let mut synced = 0;
     loop {
         let (log, purged, applied) = {
@@ -164,10 +165,8 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             running &= raft.trigger().purge_log(upto).await.is_ok();
         }
         let intervals = |since: u64| applied.saturating_sub(since) / policy.every.max(1);
-        let (retry, mut interval_ended) = (
-            snapshots.is_due(),
-            intervals(synced) > 0 || unsynced >= INTERVAL_BYTES,
-        );
+        let retry = snapshots.is_due();
+        let mut interval_ended = intervals(synced) > 0 || unsynced >= INTERVAL_BYTES;
         // The snapshot waits for its retry, which reports a failing disk; the sync does not wait.
         if log.disk_full && std::mem::take(&mut interval_ended) {
             if let Err(error) = machine.sync().await {
@@ -301,7 +300,8 @@ mod tests {
         (1..=100_000).for_each(|index| sizes.add(index, 100));
         assert!(sizes.marks.len() < 200, "{}", sizes.marks.len());
         for index in [0, 1, 500, 70_000, 99_999, 100_000] {
-            let (after, exact) = (sizes.after(index), (100_000 - index) * 100);
+            let after = sizes.after(index);
+            let exact = (100_000 - index) * 100;
             assert!(
                 after <= exact && after + 2 * MARK_BYTES >= exact,
                 "{index}: {after}"

@@ -248,10 +248,8 @@ impl SnapshotStore {
             }
             Err(error) => {
                 let _ = fs::remove_file(&path);
-                let (reason, failures) = (
-                    error.to_string(),
-                    status.postponed.as_ref().map_or(1, |p| p.failures + 1),
-                );
+                let reason = error.to_string();
+                let failures = status.postponed.as_ref().map_or(1, |p| p.failures + 1);
                 if status
                     .postponed
                     .as_ref()
@@ -304,10 +302,8 @@ impl SnapshotStore {
     /// this master, a snapshot can wait.
     pub fn check_free_space(&self, more: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.folder)?;
-        let (total, free) = (
-            disk.f_blocks.saturating_mul(disk.f_frsize),
-            disk.f_bavail.saturating_mul(disk.f_frsize),
-        );
+        let total = disk.f_blocks.saturating_mul(disk.f_frsize);
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let kept = LOG_BYTES.min(total / 32);
         // Some file systems do not report their size.
         if total == 0 || free >= more.saturating_add(kept) {
@@ -378,7 +374,8 @@ impl SnapshotStore {
     /// Marks a snapshot that was found damaged during its transfer, so that it is not sent again.
     pub fn mark_damaged(&self, meta: &SnapshotMetaOf, error: &io::Error) {
         let mut status = self.status();
-        let (damage, file) = (text(error), self.folder.join(CURRENT));
+        let damage = text(error);
+        let file = self.folder.join(CURRENT);
         tracing::warn!(damage, file = %file.display(), "the snapshot cannot be sent; another is built from the state");
         status.outgoing = None;
         if status.current.as_ref() == Some(meta) {

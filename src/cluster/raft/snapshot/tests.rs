@@ -64,7 +64,8 @@ fn read(path: &Path, live: &[&'static str]) -> io::Result<(SnapshotMetaOf, Vec<R
 
 #[test]
 fn both_formats_hold_the_same_and_damage_shows_anywhere() {
-    let (dir, kv) = (tempfile::tempdir().unwrap(), state());
+    let dir = tempfile::tempdir().unwrap();
+    let kv = state();
     let [one, two] = ["one", "two"].map(|name| dir.path().join(name));
     assert!(written(Format::One, &STATE_TABLES, &kv, &one));
     // The bytes of both formats are frozen.
@@ -100,7 +101,8 @@ fn both_formats_hold_the_same_and_damage_shows_anywhere() {
 
 #[test]
 fn a_later_table_changes_no_older_snapshot() {
-    let (dir, kv) = (tempfile::tempdir().unwrap(), state());
+    let dir = tempfile::tempdir().unwrap();
+    let kv = state();
     let path = dir.path().join("snapshot");
     let mut later = TABLES_1.to_vec();
     later.insert(3, "later");

@@ -251,7 +251,9 @@ async fn acknowledged_writes_survive_partitions() {
     let tasks = Tasks::new();
     // Each writer proposes to every master in turn and reports the acknowledged writes.
     for writer in 0..4u8 {
-        let (masters, acked, mut stop) = (masters.clone(), acked.clone(), stop.subscribe());
+        let masters = masters.clone();
+        let acked = acked.clone();
+        let mut stop = stop.subscribe();
         tasks.spawn("writer", async move {
             let mut i = 0u64;
             while !*stop.borrow_and_update() {

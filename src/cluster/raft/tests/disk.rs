@@ -198,7 +198,8 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
         );
     }
     // The same for a log that is older than the state.
-    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
     written(old.path()).await;
     let (raft, tasks) = {
         written(new.path()).await;

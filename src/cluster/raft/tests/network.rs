@@ -188,7 +188,8 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
         ..heartbeat()
     };
     let following = async {
-        let (mut stream, mut received) = (streams.recv().await.unwrap(), 0);
+        let mut stream = streams.recv().await.unwrap();
+        let mut received = 0;
         while received < 1 << 20 {
             tokio::time::sleep(pause).await;
             received += stream.read(&mut [0; 16 << 10]).await.unwrap();
@@ -259,11 +260,9 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unauthenticated_streams_do_not_block_masters() {
-    let (dir, network, tasks) = (
-        tempfile::tempdir().unwrap(),
-        test_network::TestNetwork::default(),
-        Tasks::new(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let network = test_network::TestNetwork::default();
+    let tasks = Tasks::new();
     let _raft = start(
         dir.path(),
         1,

@@ -53,7 +53,8 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
         same_bytes::<VoteOf>(&recovered.vote.unwrap());
         same_bytes::<LogIdOf>(&recovered.committed.unwrap());
         same_bytes::<LogIdOf>(&recovered.purged.unwrap().1);
-        let (first, last) = (recovered.first.unwrap(), recovered.last.unwrap());
+        let first = recovered.first.unwrap();
+        let last = recovered.last.unwrap();
         let mut next = first;
         while next <= last {
             for (index, bytes) in wal.read(next, last + 1, 1 << 20).await.unwrap() {

@@ -8,7 +8,8 @@ const ALL: [u8; 5] = [1, 2, 3, 4, 5];
 
 /// Five masters, and their numbers with the leader's first.
 async fn five() -> (Masters, [u8; 5]) {
-    let (masters, mut order) = (Masters::new(5, SnapshotPolicy::default()).await, ALL);
+    let masters = Masters::new(5, SnapshotPolicy::default()).await;
+    let mut order = ALL;
     masters.agree().await;
     order.swap(0, usize::from(masters.leader(&ALL).await) - 1);
     (masters, order)

@@ -57,11 +57,9 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         tracing_subscriber::registry()
             .with(Killer(step.parse::<usize>().unwrap().into()))
             .init();
-        let (dir, network, tasks) = (
-            env::current_dir().unwrap(),
-            TestNetwork::default(),
-            Tasks::new(),
-        );
+        let dir = env::current_dir().unwrap();
+        let network = TestNetwork::default();
+        let tasks = Tasks::new();
         return catch_up(
             &dir,
             &leader(&dir.join("one"), &network, &tasks).await,
@@ -71,11 +69,9 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         .await;
     }
     for step in 0..50 {
-        let (dir, network, tasks) = (
-            tempfile::tempdir().unwrap(),
-            TestNetwork::default(),
-            Tasks::new(),
-        );
+        let dir = tempfile::tempdir().unwrap();
+        let network = TestNetwork::default();
+        let tasks = Tasks::new();
         let mut child = Command::new(env::current_exe().unwrap());
         child
             .args(["--ignored", "--exact", NAME])

@@ -93,7 +93,8 @@ impl Link for ResumableLink {
         &self,
         to: MasterInfo,
     ) -> BoxFuture<'static, Result<(BoxDuplex, bool), String>> {
-        let (network, me) = (self.network.clone(), self.me);
+        let network = self.network.clone();
+        let me = self.me;
         Box::pin(async move {
             if *network.broken.borrow() {
                 return Err("the link is broken".into());
@@ -107,9 +108,11 @@ impl Link for ResumableLink {
                 .ok_or("no listener")?;
             let (near, a) = io::duplex(64 * 1024);
             let (b, far) = io::duplex(64 * 1024);
-            let (pumped, tasks) = (network.clone(), network.tasks.clone());
+            let pumped = network.clone();
+            let tasks = network.tasks.clone();
             tasks.spawn("pump", async move {
-                let ((mut from, mut back), (mut replies, mut to)) = (io::split(a), io::split(b));
+                let (mut from, mut back) = io::split(a);
+                let (mut replies, mut to) = io::split(b);
                 let sending = async {
                     let mut piece = vec![0; 16 * 1024];
                     while let Ok(n @ 1..) = from.read(&mut piece).await {
@@ -147,8 +150,10 @@ impl Link for ResumableLink {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (network, tasks) = (ResumableNetwork::default(), Tasks::new());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
+    let network = ResumableNetwork::default();
+    let tasks = Tasks::new();
     // Almost no log is kept behind a snapshot, unless a follower needs it.
     let policy = SnapshotPolicy {
         every: 30,
@@ -175,7 +180,8 @@ async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
     // Meanwhile the leader builds two more snapshots.
     let before = leader.status();
     for _ in 0..2 {
-        let (snapshot, noop) = (leader.status().snapshot, Command::Noop { payload: vec![1] });
+        let snapshot = leader.status().snapshot;
+        let noop = Command::Noop { payload: vec![1] };
         for _ in 0..35 {
             leader
                 .propose(vec![Request::once(noop.clone())])

@@ -98,8 +98,10 @@ pub(super) async fn until(raft: &Raft, is: impl FnMut(&super::super::RaftStatus)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_damaged_snapshot_is_rebuilt_before_it_is_sent() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (network, tasks) = (TestNetwork::default(), Tasks::new());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
+    let network = TestNetwork::default();
+    let tasks = Tasks::new();
     let leader = leader(one.path(), &network, &tasks).await;
     damage(one.path());
     let joined = start(two.path(), 2, &network, BY_HAND, Timing::LAN, &tasks)
@@ -134,8 +136,10 @@ async fn a_damaged_snapshot_is_rebuilt_before_it_is_sent() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (network, tasks) = (TestNetwork::default(), Tasks::new());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
+    let network = TestNetwork::default();
+    let tasks = Tasks::new();
     let leader = leader(one.path(), &network, &tasks).await;
     let receiver = start(two.path(), 2, &network, BY_HAND, Timing::LAN, &tasks)
         .await
@@ -221,12 +225,11 @@ async fn noops(raft: &Raft, count: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (network, tasks, policy) = (
-        TestNetwork::default(),
-        Tasks::new(),
-        SnapshotPolicy { every: 10, keep: 3 },
-    );
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
+    let network = TestNetwork::default();
+    let tasks = Tasks::new();
+    let policy = SnapshotPolicy { every: 10, keep: 3 };
     let leader = start(one.path(), 1, &network, policy, Timing::LAN, &tasks)
         .await
         .unwrap();
@@ -296,15 +299,15 @@ impl Kv for CountedSyncs {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_cannot_be_written_is_retried() {
-    let (dir, network, tasks) = (
-        tempfile::tempdir().unwrap(),
-        TestNetwork::default(),
-        Tasks::new(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let network = TestNetwork::default();
+    let tasks = Tasks::new();
     let policy = SnapshotPolicy { every: 10, keep: 3 };
-    let (mut disk, syncs) = (disk_at(dir.path(), [1; 16]), watch::Sender::new(0));
+    let mut disk = disk_at(dir.path(), [1; 16]);
+    let syncs = watch::Sender::new(0);
     disk.kv = Arc::new(CountedSyncs(disk.kv, syncs.clone()));
-    let (link, authorise) = (Arc::new(network.link(peer(1))), Arc::new(masters(9, 1)));
+    let link = Arc::new(network.link(peer(1)));
+    let authorise = Arc::new(masters(9, 1));
     let options = StartOptions {
         node: node(1),
         link,
@@ -314,10 +317,8 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
     };
     let raft = start_on(disk, options, &tasks).await.unwrap();
     // Without the folder no snapshot can be written.
-    let (folder, aside) = (
-        dir.path().join("raft/snapshots"),
-        dir.path().join("raft/aside"),
-    );
+    let folder = dir.path().join("raft/snapshots");
+    let aside = dir.path().join("raft/aside");
     std::fs::rename(&folder, &aside).unwrap();
     raft.initialize(info(1)).await.unwrap();
     raft.watch().wait_for(|s| s.is_leader).await.unwrap();
@@ -342,11 +343,9 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_starts_despite_a_damaged_snapshot_that_it_does_not_need() {
-    let (dir, network, tasks) = (
-        tempfile::tempdir().unwrap(),
-        TestNetwork::default(),
-        Tasks::new(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let network = TestNetwork::default();
+    let tasks = Tasks::new();
     let raft = leader(dir.path(), &network, &tasks).await;
     let applied = raft.status().applied;
     assert!(tasks.shutdown(PATIENCE).await);

@@ -117,7 +117,8 @@ impl Link for TestLink {
         to: MasterInfo,
         kind: StreamKind,
     ) -> BoxFuture<'static, Result<BoxDuplex, String>> {
-        let (network, me) = (self.network.clone(), self.me);
+        let network = self.network.clone();
+        let me = self.me;
         Box::pin(async move {
             let token = CancellationToken::new();
             let listener = {
@@ -168,7 +169,8 @@ impl Link for TestLink {
 }
 
 async fn copy_slowly(from: DuplexStream, to: DuplexStream) -> io::Result<()> {
-    let ((mut requests, mut back), (mut responses, mut on)) = (io::split(from), io::split(to));
+    let (mut requests, mut back) = io::split(from);
+    let (mut responses, mut on) = io::split(to);
     let sending = async {
         let mut piece = [0; 2048];
         while let n @ 1.. = requests.read(&mut piece).await? {

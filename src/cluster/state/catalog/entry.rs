@@ -120,7 +120,8 @@ impl Entry {
 
     /// Says which limit it is over.
     pub fn check(&self) -> Result<(), String> {
-        let (EntryId { owner, key }, name) = (&self.id, self.name.as_deref().unwrap_or_default());
+        let EntryId { owner, key } = &self.id;
+        let name = self.name.as_deref().unwrap_or_default();
         let sizes = self
             .labels
             .iter()

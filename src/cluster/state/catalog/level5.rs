@@ -231,7 +231,8 @@ impl EntryContext<'_, '_> {
             if newest.is_none_or(moves)
                 && (matches!(change, Change::Put { .. }) || Catalog(self.view).keeps(&cid)?)
             {
-                let (index, time_ms) = (self.index, self.meta.time_ms);
+                let index = self.index;
+                let time_ms = self.meta.time_ms;
                 self.put_pin(
                     id,
                     PinRecord {
@@ -254,11 +255,9 @@ impl EntryContext<'_, '_> {
         &mut self,
         changes: &[PinChange],
     ) -> Result<BTreeSet<Cid>, StateError> {
-        let (mut writer, mut added, mut removed) = (
-            Writer::new(self.view, self.meta.time_ms),
-            Vec::new(),
-            Vec::new(),
-        );
+        let mut writer = Writer::new(self.view, self.meta.time_ms);
+        let mut added = Vec::new();
+        let mut removed = Vec::new();
         if writer.catalog().first(1)?.is_empty() {
             return Ok(BTreeSet::new());
         }

@@ -87,8 +87,10 @@ impl Catalog<'_> {
         expected: usize,
         take: &mut dyn FnMut(Entry) -> bool,
     ) -> Result<Option<Vec<u8>>, StateError> {
-        let ((start, end), batch) = (filter.range(), expected + 1);
-        let (mut from, mut scanned) = (after.map(next_key).unwrap_or_default().max(start), 0);
+        let (start, end) = filter.range();
+        let batch = expected + 1;
+        let mut from = after.map(next_key).unwrap_or_default().max(start);
+        let mut scanned = 0;
         while from < end {
             let rows = self.0.range(META, &from, Some(&end), batch)?;
             for (at, (key, _)) in rows.iter().enumerate() {

@@ -155,10 +155,8 @@ fn checksum(cid: &Cid) -> [u8; 4] {
 }
 
 pub(super) fn index_row(entry: &Entry) -> Option<Row> {
-    let (state, name) = (
-        entry.request.as_ref()?.state as u8,
-        entry.name.as_deref().unwrap_or_default(),
-    );
+    let state = entry.request.as_ref()?.state as u8;
+    let name = entry.name.as_deref().unwrap_or_default();
     let key = index::key(&age_prefix(&entry.id.owner, entry.created_ms), &entry.id);
     Some((
         key,
@@ -215,7 +213,8 @@ impl Catalog<'_> {
             query.before_ms.unwrap_or(u64::MAX),
         ));
         let end = age_prefix(&query.owner, query.after_ms.unwrap_or(0));
-        let (mut page, mut bytes) = (RequestPage::default(), 0);
+        let mut page = RequestPage::default();
+        let mut bytes = 0;
         while from < end {
             let rows = self.0.range(META, &from, Some(&end), ROWS)?;
             for (key, _) in rows.iter().filter(|(_, value)| query.may_match(value)) {
@@ -344,7 +343,8 @@ impl Writer<'_, '_> {
             bytes,
             last_ms,
         } = self.catalog().usage(&entry.id.owner)?;
-        let (pins, bytes) = (operation(pins, 1), operation(bytes, request.bytes));
+        let pins = operation(pins, 1);
+        let bytes = operation(bytes, request.bytes);
         let usage = Usage {
             pins,
             bytes,

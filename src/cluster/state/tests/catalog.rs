@@ -106,7 +106,8 @@ fn pages_of_any_size_have_each_match_once() {
         ..Filter::default()
     };
     for size in 1..10 {
-        let (mut found, mut after) = (Vec::new(), Some(Vec::new()));
+        let mut found = Vec::new();
+        let mut after = Some(Vec::new());
         while after.is_some() {
             let mut take = |entry: Entry| {
                 found.push(entry.cid);
@@ -124,7 +125,8 @@ fn pages_of_any_size_have_each_match_once() {
 
 #[test]
 fn requests_of_one_millisecond_get_different_times() {
-    let (mut machine, state) = (TestMachine::with_catalog(), RequestState::Pinning);
+    let mut machine = TestMachine::with_catalog();
+    let state = RequestState::Pinning;
     for n in [0, 1, 1, 2] {
         let request = Some(PinRequest {
             state,

@@ -19,7 +19,8 @@ const LIMIT: usize = 64 * 1024;
 
 /// One of each command of the first release.
 fn commands() -> Vec<Command> {
-    let (node, task) = (NodeId::new(1, 7), TaskId([3; 32]));
+    let node = NodeId::new(1, 7);
+    let task = TaskId([3; 32]);
     let fence = Fence {
         epoch: 1,
         index: 300,
@@ -120,7 +121,8 @@ fn entry() -> Entry {
 }
 
 fn task_row() -> TaskRow {
-    let (task, node) = (spec(1, START_MS + 1_000), NodeId::new(1, 7));
+    let task = spec(1, START_MS + 1_000);
+    let node = NodeId::new(1, 7);
     let fence = Fence {
         epoch: 1,
         index: 300,
@@ -405,7 +407,8 @@ fn an_unsupported_feature_level_stops_the_node() {
 #[test]
 fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
     let mut world = TestMachine::founded();
-    let (node, task) = (world.worker(2), world.submit(1));
+    let node = world.worker(2);
+    let task = world.submit(1);
     let admission = world.state.meta().unwrap().last_admission;
     for (attempt, level) in [(1, 1), (2, 2), (3, 2)] {
         world.one(Command::RaiseLevel { level, admission });
@@ -441,7 +444,8 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
 #[test]
 fn attempts_are_returned_only_from_their_feature_level_on() {
     let mut world = TestMachine::founded();
-    let (node, task) = (world.worker(2), world.submit(1));
+    let node = world.worker(2);
+    let task = world.submit(1);
     let returned = Command::Return {
         attempts: vec![(task, world.assign(task, node, 1))],
     };

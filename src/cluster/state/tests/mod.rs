@@ -304,7 +304,8 @@ fn a_draining_member_is_still_draining_after_it_was_lost() {
 #[test]
 fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
     let mut machine = TestMachine::founded();
-    let (a, b) = (machine.worker(2), machine.worker(3));
+    let a = machine.worker(2);
+    let b = machine.worker(3);
     let task = machine.submit(1);
     let first = machine.assign(task, a, 1);
     assert!(matches!(
@@ -361,7 +362,8 @@ fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
 #[test]
 fn one_entry_may_accept_and_assign_a_task_but_assigns_it_once() {
     let mut machine = TestMachine::founded();
-    let (w1, w2) = (machine.worker(1 + 10), machine.worker(2 + 10));
+    let w1 = machine.worker(1 + 10);
+    let w2 = machine.worker(2 + 10);
     let both = |n: u8, node| {
         let spec = spec(n, START_MS + 3_600_000);
         let task = spec.id();

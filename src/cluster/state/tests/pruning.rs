@@ -67,7 +67,8 @@ impl TestMachine {
 
 #[test]
 fn a_pruned_task_leaves_no_row_and_does_not_run_again() {
-    let (mut machine, task) = (TestMachine::pruning(), transient(1, START_MS));
+    let mut machine = TestMachine::pruning();
+    let task = transient(1, START_MS);
     machine.run(&task, success(Some(cid(1))));
     assert_eq!(machine.prune_after(TRANSIENT_KEPT_MS, true), (1, 1));
     assert_eq!(machine.prune_after(1, true), (0, 0));
@@ -123,7 +124,8 @@ fn the_reserve_of_records_needs_its_feature_level() {
         (level::PRUNE_LEVEL - 1, MAX_TASKS),
         (level::PRUNE_LEVEL, MAX_TASKS + RESERVED_TASKS),
     ] {
-        let (mut machine, mut batch) = (TestMachine::founded(), Batch::new());
+        let mut machine = TestMachine::founded();
+        let mut batch = Batch::new();
         let meta = Meta {
             tasks: most - 1,
             ..machine.state.meta().unwrap()

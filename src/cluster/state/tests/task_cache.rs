@@ -5,8 +5,10 @@ use super::*;
 #[test]
 fn a_cached_row_is_visible_only_while_the_tables_have_it() {
     let mut machine = TestMachine::founded();
-    let (worker, task) = (machine.worker(2), machine.submit(1));
-    let (tables, cache) = (KvTables(machine.kv.clone()), TaskCache::enabled());
+    let worker = machine.worker(2);
+    let task = machine.submit(1);
+    let tables = KvTables(machine.kv.clone());
+    let cache = TaskCache::enabled();
     let reader = StateReader::with_cache(tables.clone(), cache.clone());
     let state = || {
         let record = reader.task(&task).unwrap();

@@ -5,7 +5,9 @@ use crate::cluster::state::{admission::*, rows::*, settings::*};
 
 #[test]
 fn the_strings_of_earlier_releases_become_rows() {
-    let (mut world, id, leecher) = (TestMachine::founded(), "41".repeat(16), peer(7).to_string());
+    let mut world = TestMachine::founded();
+    let id = "41".repeat(16);
+    let leecher = peer(7).to_string();
     let token = format!(
         r#"[{{"id":"{id}","role":"worker","created_ms":1,"expires_ms":2,"by":3,"revoked":true}}]"#
     );

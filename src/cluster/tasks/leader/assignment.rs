@@ -19,10 +19,8 @@ impl Leader {
             self.prefetch.bulk_submitted(boot_ms());
         }
         let node = self.choose_idle_member(&task, &spec);
-        let (author, audience) = (
-            spec.author,
-            self.audiences.get(&task).copied().unwrap_or_default(),
-        );
+        let author = spec.author;
+        let audience = self.audiences.get(&task).copied().unwrap_or_default();
         if let Some(node) = node {
             self.reserve(task, node, &spec);
         }
@@ -188,7 +186,8 @@ mod tests {
             .unwrap();
 
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
-        let (submitting, node) = (TaskId([2; 32]), NodeId::new(1, 9));
+        let submitting = TaskId([2; 32]);
+        let node = NodeId::new(1, 9);
         leader
             .reservations
             .reserve(ended, node, "noop", Default::default());

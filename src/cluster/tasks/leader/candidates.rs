@@ -134,7 +134,9 @@ impl Leader {
         if self.work() >= MAX_WORK / 2 {
             return false;
         }
-        let (task, attempt, raft) = (record.id, record.attempts + 1, self.raft.clone());
+        let task = record.id;
+        let attempt = record.attempts + 1;
+        let raft = self.raft.clone();
         self.pending.take(task, node);
         self.start(async move {
             let one = |command| raft.propose(vec![Request::once(command)]);

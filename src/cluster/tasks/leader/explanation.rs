@@ -26,7 +26,8 @@ impl Leader {
                     .unwrap_or_else(|| "it is about to be assigned".into())
             }
             (TaskState::Assigned | TaskState::Running, Some(worker)) => {
-                let (attempt, choice) = (record.attempts, self.choice(&record));
+                let attempt = record.attempts;
+                let choice = self.choice(&record);
                 let slots = record.node.and_then(|node| {
                     Some((self.leases().load(node), self.sessions.get(&node)?.capacity))
                 });
@@ -52,7 +53,8 @@ impl Leader {
                 )
             }
         };
-        let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
+        let accepted = time::utc(record.accepted_ms);
+        let changed = time::utc(record.changed_ms);
         let reason = format!(
             "{reason}. Accepted {accepted}; {} since {changed}",
             record.state
@@ -82,7 +84,8 @@ impl Leader {
 
     /// The reasons for and against each member.
     fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
-        let (kind, now) = (&record.spec.kind, boot_ms());
+        let kind = &record.spec.kind;
+        let now = boot_ms();
         let needs = Needs::of(&record.spec.params).unwrap_or_default();
         let tried = self.raft.state().task_tried(&record.id)?;
         let worker_can = self.runs_on_workers(kind);
@@ -90,7 +93,8 @@ impl Leader {
             let Some(session) = self.sessions.get(&member.node) else {
                 return "is away: it has no session with the leader".into();
             };
-            let (load, capacity) = (self.reservations.load(member.node), session.capacity);
+            let load = self.reservations.load(member.node);
+            let capacity = session.capacity;
             if session.suspends(kind) {
                 return "has suspended this kind, because its last attempts failed there".into();
             }

@@ -24,7 +24,8 @@ impl Leader {
         kind: &str,
         author: PeerId,
     ) -> Result<Vec<(PeerId, u32)>, ClusterError> {
-        let (now, is_sent) = (boot_ms(), kind == SENT_KIND);
+        let now = boot_ms();
+        let is_sent = kind == SENT_KIND;
         let missing = self.absent_workers(now);
         if let Some(why) = self.refusal(kind).filter(|_| !is_sent) {
             return Err(refused(Kind::Invalid, why));

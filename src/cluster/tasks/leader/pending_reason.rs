@@ -21,7 +21,8 @@ impl Leader {
         match record.state {
             TaskState::Pending => self.unassigned_reason(&record),
             TaskState::Assigned if self.pending.was_held(task) == Some(false) => {
-                let (input, worker) = (record.spec.input?, record.worker?);
+                let input = record.spec.input?;
+                let worker = record.worker?;
                 Some(format!(
                     "{worker} did not hold the input when it took the task, so it fetches it first, unless \
                      'ipfs-kit task logs' shows that it runs; 'ipfs-kit routing findprovs {input}' shows who has it, 'ipfs-kit add' on a node that runs provides it"
@@ -32,7 +33,8 @@ impl Leader {
     }
 
     fn unassigned_reason(&mut self, record: &TaskRecord) -> Option<String> {
-        let (kind, now) = (&record.spec.kind, boot_ms());
+        let kind = &record.spec.kind;
+        let now = boot_ms();
         if !self.runs(kind) {
             return Some(self.no_member_runs(kind));
         }
@@ -128,7 +130,8 @@ impl Leader {
         } else {
             unknown
         };
-        let (gone, all) = (away.len(), workers.len());
+        let gone = away.len();
+        let all = workers.len();
         format!(
             "{may}. {gone} of {all} workers are away ({named}); start them with 'ipfs-kit daemon'"
         )

@@ -244,8 +244,11 @@ mod tests {
         .await;
 
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
-        let ((down, _up), node) = (tokio::sync::mpsc::channel(64), NodeId::new(1, 98));
-        let (peer, role, kinds) = (PeerId::random(), Role::Worker, vec!["rare".into()]);
+        let (down, _up) = tokio::sync::mpsc::channel(64);
+        let node = NodeId::new(1, 98);
+        let peer = PeerId::random();
+        let role = Role::Worker;
+        let kinds = vec!["rare".into()];
         let session = NewSession {
             id: 1,
             node,

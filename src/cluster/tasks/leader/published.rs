@@ -34,7 +34,8 @@ impl Leader {
     /// Tells an author why its spec is not accepted, unless too many were refused lately.
     pub(super) fn refuse_spec(&mut self, author: PeerId, task: TaskId, kind: Kind, why: &str) {
         tracing::debug!(%task, "a spec is refused: {why}");
-        let (now, message) = (boot_ms(), why.chars().take(MAX_REASON).collect::<String>());
+        let now = boot_ms();
+        let message = why.chars().take(MAX_REASON).collect::<String>();
         self.refused_specs.put(task, message.clone());
         if self.refusals.take(author, REFUSAL_COST, now)
             && self.refusals.take(self.link.peer, 1.0, now)

@@ -337,7 +337,8 @@ impl Leader {
             self.raft
                 .state()
                 .tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
-        let (more, mut full) = (page.len() == MAX_QUEUE, false);
+        let more = page.len() == MAX_QUEUE;
+        let mut full = false;
         let mut refusals: HashMap<String, Option<String>> = HashMap::new();
         for record in page {
             self.deadlines.insert((record.spec.not_after_ms, record.id));
@@ -445,12 +446,10 @@ mod tests {
     async fn leader_beside(master: &Node) -> Leader {
         master.cluster.init().await.unwrap();
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
-        let (node, peer, role, down) = (
-            NodeId::new(1, 98),
-            PeerId::random(),
-            Role::Worker,
-            tokio::sync::mpsc::channel(64).0,
-        );
+        let node = NodeId::new(1, 98);
+        let peer = PeerId::random();
+        let role = Role::Worker;
+        let down = tokio::sync::mpsc::channel(64).0;
         // An absent worker may run any kind, so the real leader leaves the tasks pending.
         let member = MemberInfo {
             peer,
@@ -493,10 +492,8 @@ mod tests {
     #[ignore = "slow; .ci/run slow runs it"]
     async fn a_backlog_keeps_no_other_tasks_out_of_the_queue() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (
-            leader_beside(&master).await,
-            [(); 2].map(|()| PeerId::random()),
-        );
+        let mut leader = leader_beside(&master).await;
+        let [author, other] = [(); 2].map(|()| PeerId::random());
         let mut backlog = log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE + 1).await;
         backlog.sort_by_cached_key(|task| {
             (
@@ -554,10 +551,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn tasks_that_pass_a_backlog_cost_no_other_author_its_turn() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (
-            leader_beside(&master).await,
-            [(); 2].map(|()| PeerId::random()),
-        );
+        let mut leader = leader_beside(&master).await;
+        let [author, other] = [(); 2].map(|()| PeerId::random());
         let backlog = log_tasks(&leader, author, "slow", "", 50).await;
         backlog.iter().for_each(|task| leader.enqueue(*task));
         for task in log_tasks(&leader, author, "quick", "", 100).await {
@@ -565,10 +560,8 @@ mod tests {
             leader.pending.take(task, NodeId::new(1, 98));
         }
         leader.refill();
-        let (own, of_other) = (
-            log_tasks(&leader, author, "slow", "", 1).await[0],
-            log_tasks(&leader, other, "slow", "", 1).await[0],
-        );
+        let own = log_tasks(&leader, author, "slow", "", 1).await[0];
+        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
         [own, of_other]
             .into_iter()
             .for_each(|task| leader.enqueue(task));
@@ -593,10 +586,8 @@ mod tests {
     #[ignore = "slow; .ci/run slow runs it"]
     async fn a_displaced_task_gives_its_turn_back() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (
-            leader_beside(&master).await,
-            [(); 2].map(|()| PeerId::random()),
-        );
+        let mut leader = leader_beside(&master).await;
+        let [author, other] = [(); 2].map(|()| PeerId::random());
         log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
         (0..2).for_each(|_| leader.refill());
         let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
@@ -628,10 +619,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn tasks_with_many_different_needs_share_the_turns_of_their_author() {
         let master = Node::start().await;
-        let (mut leader, [author, other]) = (
-            leader_beside(&master).await,
-            [(); 2].map(|()| PeerId::random()),
-        );
+        let mut leader = leader_beside(&master).await;
+        let [author, other] = [(); 2].map(|()| PeerId::random());
         for cores in 1..20 {
             let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
             leader.enqueue(task);

@@ -156,10 +156,8 @@ mod tests {
     async fn an_author_with_many_records_loses_its_transient_ones_and_is_refused_first() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (leecher, raft) = (
-            Node::joined(&master, Role::Leecher).await,
-            master.cluster.raft().unwrap(),
-        );
+        let leecher = Node::joined(&master, Role::Leecher).await;
+        let raft = master.cluster.raft().unwrap();
         let level = Command::Prune {
             authors: Vec::new(),
             results: true,

@@ -64,7 +64,8 @@ impl Leader {
             let Some(peer) = self.sessions.get(&holder).map(|session| session.peer) else {
                 continue;
             };
-            let (link, data) = (self.link.clone(), self.data.clone());
+            let link = self.link.clone();
+            let data = self.data.clone();
             self.start(async move {
                 match inquiry::ask(&link, &*data, peer, WorkerRequest::Sizes(inputs)).await {
                     Ok(WorkerResponse::Sizes(sizes)) => Completion::Sized(tasks, sizes),

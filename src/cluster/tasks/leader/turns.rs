@@ -76,7 +76,8 @@ impl Turns {
 
     /// The turn that a task would get. One whose attempt failed does not wait again.
     pub fn next(&self, task: &TaskRecord) -> Turn {
-        let (class, author) = (TaskClass::of(&task.spec), task.spec.author);
+        let class = TaskClass::of(&task.spec);
+        let author = task.spec.author;
         let current = self.current(class);
         let number = match task.attempts {
             0 => self.after(

@@ -137,7 +137,9 @@ mod tests {
 
     #[test]
     fn the_window_follows_the_rate_of_completions_of_a_kind() {
-        let (mut prefetch, fast, old) = (Prefetch::default(), NodeId(1), NodeId(2));
+        let mut prefetch = Prefetch::default();
+        let fast = NodeId(1);
+        let old = NodeId(2);
         (0..8).for_each(|_| prefetch.completed(fast, "long", true, 0));
         assert_eq!(prefetch.linger(10_000), Duration::ZERO);
         for _ in 0..10_000 {
@@ -165,7 +167,8 @@ mod tests {
     #[test]
     fn the_window_of_a_distant_worker_grows() {
         for round_trip_ms in [100, 300, 400] {
-            let (mut prefetch, node) = (Prefetch::default(), NodeId(1));
+            let mut prefetch = Prefetch::default();
+            let node = NodeId(1);
             for now_ms in (0..10).map(|turn| turn * 5 * round_trip_ms) {
                 prefetch.expire(now_ms, |_| Some(Duration::from_millis(round_trip_ms)));
                 let assigned = prefetch.window(node, "short", 2);

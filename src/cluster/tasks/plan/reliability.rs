@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn failures_in_a_row_count_for_a_while() {
-        let (mut members, node) = (Reliability::default(), NodeId(7));
+        let mut members = Reliability::default();
+        let node = NodeId(7);
         for now in 0..3 {
             assert!(!members.is_unreliable(node, now));
             members.failed(node, now);

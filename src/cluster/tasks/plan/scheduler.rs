@@ -75,10 +75,8 @@ fn least_loaded(workers: &[&WorkerView<'_>]) -> Option<NodeId> {
     let free = workers.iter().filter(|w| w.load < w.capacity);
     // Loads are compared as shares of the capacity, without fractions.
     let best = free.min_by(|a, b| {
-        let (x, y) = (
-            u64::from(a.load) * u64::from(b.capacity),
-            u64::from(b.load) * u64::from(a.capacity),
-        );
+        let x = u64::from(a.load) * u64::from(b.capacity);
+        let y = u64::from(b.load) * u64::from(a.capacity);
         x.cmp(&y)
             .then(b.capacity.cmp(&a.capacity))
             .then(a.node.cmp(&b.node))
@@ -146,7 +144,8 @@ mod tests {
 
     #[test]
     fn an_unknown_kind_goes_to_any_worker_once_all_are_connected() {
-        let (k, other) = (kinds(), vec!["other".to_owned()]);
+        let k = kinds();
+        let other = vec!["other".to_owned()];
         let none = BTreeSet::new();
         let unknown = |waited_ms, all_here| TaskRequirements {
             kind: "unknown",

@@ -182,7 +182,9 @@ async fn keep_session(
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
 ) {
-    let (mut failures, mut hint, mut elections) = (0u32, None, worker.link.elections());
+    let mut failures = 0u32;
+    let mut hint = None;
+    let mut elections = worker.link.elections();
     // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
     // majority still opens sessions, and followers on its side still name it.
     let mut silent = Vec::new();
@@ -196,7 +198,9 @@ async fn keep_session(
                 .await;
             continue;
         }
-        let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
+        let mut progress = false;
+        let mut refused = false;
+        let mut tried = silent.clone();
         let mut is_unanswered = false;
         let Elections(mut elected) = worker.link.elections();
         for peer in leaders(&worker.link, hint.take(), &silent) {
@@ -435,7 +439,8 @@ async fn attempt(
     runner.resize(capacity(worker));
     let (up, ups) = mpsc::channel(QUEUE);
     let (downs_in, downs) = mpsc::channel(QUEUE);
-    let (group, kinds) = (worker.link.tasks.child(), worker.data.offers());
+    let group = worker.link.tasks.child();
+    let kinds = worker.data.offers();
     if let Some(side) = worker.server.as_ref().filter(|_| peer == worker.link.peer) {
         runner
             .guard()
@@ -533,7 +538,9 @@ async fn serve(
     let mut beat = tokio::time::interval(Duration::from_millis(BEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut check = tokio::time::interval(CHECK);
-    let (mut seq, mut last_ack, mut acknowledged) = (0u64, boot_ms(), false);
+    let mut seq = 0u64;
+    let mut last_ack = boot_ms();
+    let mut acknowledged = false;
     tokio::pin!(successor);
     loop {
         tokio::select! {
@@ -627,10 +634,8 @@ mod tests {
     async fn an_election_ends_the_wait_for_a_welcome() {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
-        let (leecher, silent) = (
-            Node::joined(&master, Role::Leecher).await,
-            Node::joined(&master, Role::Leecher).await,
-        );
+        let leecher = Node::joined(&master, Role::Leecher).await;
+        let silent = Node::joined(&master, Role::Leecher).await;
         let [leader, link, former] =
             [&master, &leecher, &silent].map(|node| node.cluster.link().unwrap());
         let mut sessions = former.net.streams().accept(&[PROTOCOL], Class::Control, 1);
@@ -645,7 +650,8 @@ mod tests {
             link.tasks.clone(),
             link.metrics.clone(),
         );
-        let (mut elections, mut churn) = (link.elections(), Churn::default());
+        let mut elections = link.elections();
+        let mut churn = Churn::default();
         let electing = async {
             let unanswered = sessions.recv().await;
             link.note_election(leader.peer, leader.peer);

@@ -167,7 +167,8 @@ impl Outbox {
 
     /// Adds an outcome and returns its sequence number. One with an output is withheld until the next write ends.
     pub(super) fn stage(&mut self, entry: PendingOutcome) -> u64 {
-        let (seq, has_output) = (self.next, entry.has_output());
+        let seq = self.next;
+        let has_output = entry.has_output();
         self.waiting.insert(seq, entry);
         self.next += 1;
         if has_output {

@@ -79,11 +79,9 @@ impl Runner {
     ) -> (Self, mpsc::Receiver<PendingOutcome>) {
         let (ended, ends) = mpsc::channel(MAX_RUNNING);
         let guard = LeaseGuard::new(boot_ms());
-        let (slots, capacity, running) = (
-            Arc::new(Semaphore::new(MAX_RUNNING)),
-            MAX_RUNNING,
-            HashMap::new(),
-        );
+        let slots = Arc::new(Semaphore::new(MAX_RUNNING));
+        let capacity = MAX_RUNNING;
+        let running = HashMap::new();
         let (writing, settling, failing) = Default::default();
         let (applied, settled) = mpsc::channel(MAX_RUNNING);
         (
@@ -177,7 +175,8 @@ impl Runner {
         if self.running.is_empty() {
             self.guard.assigned(boot_ms());
         }
-        let (cancel, not_after_ms) = (CancellationToken::new(), spec.not_after_ms);
+        let cancel = CancellationToken::new();
+        let not_after_ms = spec.not_after_ms;
         let prefetch = (self.running.len() >= self.capacity).then(|| self.data.prefetch(&spec));
         let assignment = Assignment {
             task,
@@ -187,7 +186,9 @@ impl Runner {
         };
         self.running.insert(task, Running { fence, cancel });
         self.counts.running(self.running.len().min(self.capacity));
-        let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
+        let data = self.data.clone();
+        let slots = self.slots.clone();
+        let ended = self.ended.clone();
         let attempt = async move {
             let slot = tokio::time::timeout(
                 RETURN_AFTER,

@@ -61,16 +61,15 @@ pub async fn run(server: Arc<TaskServer>) {
         .net
         .streams()
         .accept(&[PROTOCOL], Class::Control, BOUND);
-    let (unauthenticated, slots) = (
-        PeerLimits::unauthenticated(),
-        Arc::new(Semaphore::new(MAX_SESSIONS)),
-    );
+    let unauthenticated = PeerLimits::unauthenticated();
+    let slots = Arc::new(Semaphore::new(MAX_SESSIONS));
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
         let Some(permit) = unauthenticated.try_acquire(peer, server.link.is_member(&peer)) else {
             continue;
         };
-        let (own, slots) = (server.clone(), slots.clone());
+        let own = server.clone();
+        let slots = slots.clone();
         server.link.tasks.spawn("session", async move {
             if let Err(e) = serve(&own, peer, stream, permit, slots).await {
                 tracing::debug!(%peer, "a session ended: {e}");

@@ -19,7 +19,8 @@ fn blocks_stored_by_other_tasks_free_the_window() {
 #[test]
 fn a_blocked_session_gets_the_window_of_another() {
     let mut sim = Sim::new(&[Behavior::Honest], 400);
-    let (big, small) = (sim.client.open(cid(0)), sim.client.open(cid(300)));
+    let big = sim.client.open(cid(0));
+    let small = sim.client.open(cid(300));
     for session in [big, small] {
         sim.client.provider(session, sim.nodes[0].id, sim.now);
     }
@@ -77,7 +78,8 @@ fn a_silent_only_peer_gets_requests_again_and_at_once_in_the_next_session() {
 #[test]
 fn received_blocks_are_not_requested_again_before_they_are_stored() {
     let mut sim = Sim::new(&[Behavior::Stalls], 40);
-    let (peer, session) = (sim.nodes[0].id, sim.client.open(cid(0)));
+    let peer = sim.nodes[0].id;
+    let session = sim.client.open(cid(0));
     sim.client.provider(session, peer, sim.now);
     sim.want_all(session, 0..15);
     let asked = sim.asked[0];
@@ -136,7 +138,8 @@ fn a_want_is_repeated_after_a_lost_reply() {
 #[test]
 fn a_repeated_presence_changes_nothing() {
     let mut sim = Sim::new(&[Behavior::Stalls], 1);
-    let (peer, session) = (sim.nodes[0].id, sim.client.open(cid(0)));
+    let peer = sim.nodes[0].id;
+    let session = sim.client.open(cid(0));
     sim.want_all(session, 0..1);
     for have in [false, true] {
         sim.client.presence(peer, &cid(0), have, sim.now);
@@ -240,7 +243,8 @@ proptest! {
 #[test]
 fn copies_after_a_broken_stream_are_not_charged() {
     let mut sim = Sim::new(&[Behavior::Honest], 60);
-    let (peer, session) = (sim.nodes[0].id, sim.client.open(cid(0)));
+    let peer = sim.nodes[0].id;
+    let session = sim.client.open(cid(0));
     sim.client.provider(session, peer, sim.now);
     sim.want_all(session, 0..60);
     sim.client.stream_lost(&peer);
@@ -274,7 +278,8 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
         Behavior::Honest,
     ]
     .map(|kind| [kind; 5]);
-    let (alone, among) = (milliseconds(&all[3]), milliseconds(all.as_flattened()));
+    let alone = milliseconds(&all[3]);
+    let among = milliseconds(all.as_flattened());
     assert!(
         among <= 2 * alone,
         "{alone} ms from good ones alone, {among} ms among bad ones"

@@ -152,7 +152,8 @@ fn sessions_take_turns_at_a_peer() {
 #[test]
 fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
     let (mut sim, small) = slow(&[1e9], 0);
-    let (peer, now) = (sim.nodes[0].id, sim.now);
+    let peer = sim.nodes[0].id;
+    let now = sim.now;
     sim.client
         .sessions
         .get_mut(&small)
@@ -171,7 +172,8 @@ fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
 #[test]
 fn blocks_that_wait_for_capacity_do_not_outrank_a_request_that_was_sent_before() {
     let (mut sim, large) = slow(&[1e9], 0);
-    let (peer, now) = (sim.nodes[0].id, sim.now);
+    let peer = sim.nodes[0].id;
+    let now = sim.now;
     sim.want_all(large, 0..100);
     let other = sim.client.open(cid(100));
     sim.client.want(other, cid(100), now);
@@ -188,7 +190,8 @@ fn blocks_that_wait_for_capacity_do_not_outrank_a_request_that_was_sent_before()
 #[test]
 fn a_block_comes_closer_while_it_waits_behind_others_and_not_after_a_refusal() {
     let (mut sim, large) = slow(&[1e9], 0);
-    let (peer, start) = (sim.nodes[0].id, sim.now);
+    let peer = sim.nodes[0].id;
+    let start = sim.now;
     sim.want_all(large, 0..100);
     let [probing, blocked] = [100, 101].map(|n| sim.client.open(cid(n)));
     sim.client.provider(blocked, peer, start);

@@ -65,7 +65,8 @@ impl Backlog {
         lines: impl Stream<Item = Result<Bytes, HttpError>>,
         early: bool,
     ) -> Result<(), HttpError> {
-        let (mut lines, client) = (pin!(lines), self.client.clone());
+        let mut lines = pin!(lines);
+        let client = self.client.clone();
         loop {
             tokio::select! {
                 biased;
@@ -102,7 +103,8 @@ impl Backlog {
                 "4 GiB of the response are unread; add fewer files at once, or with roots-only=true",
             ));
         }
-        let (bytes, at) = (std::mem::take(&mut self.newest), self.written);
+        let bytes = std::mem::take(&mut self.newest);
+        let at = self.written;
         self.written += bytes.len() as u64;
         self.with_file(move |file| file.write_all_at(&bytes, at))
             .await
@@ -113,10 +115,8 @@ impl Backlog {
             (self.read, self.written) = (0, 0);
             return Ok(std::mem::take(&mut self.newest).into());
         }
-        let (mut bytes, at) = (
-            vec![0; (self.written - self.read).min(MEMORY_BYTES as u64) as usize],
-            self.read,
-        );
+        let mut bytes = vec![0; (self.written - self.read).min(MEMORY_BYTES as u64) as usize];
+        let at = self.read;
         self.read += bytes.len() as u64;
         self.with_file(move |file| file.read_exact_at(&mut bytes, at).map(|()| bytes.into()))
             .await

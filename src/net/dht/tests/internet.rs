@@ -114,7 +114,8 @@ impl Internet {
     }
 
     fn answer(&self, server: PeerId, messages: &[Message]) -> Result<Message, NetError> {
-        let (mut state, (request, records)) = (self.state(), messages.split_last().unwrap());
+        let mut state = self.state();
+        let (request, records) = messages.split_last().unwrap();
         for record in records {
             if record.key.len() > 80 || record.provider_peers[0].addrs.is_empty() {
                 state.resets += 1;
@@ -126,7 +127,8 @@ impl Internet {
                 .into_iter()
                 .for_each(|servers| servers.push(server));
         }
-        let (mut answer, position) = (request.clone(), kad_id(&request.key));
+        let mut answer = request.clone();
+        let position = kad_id(&request.key);
         if !records.is_empty() {
             return Ok(answer);
         }
@@ -249,7 +251,8 @@ async fn joined(size: usize) -> (Node, StdRng) {
         own_addresses: vec![current()],
         ..State::default()
     });
-    let (local, bootstrap) = (peer(&mut rng), servers[0].1);
+    let local = peer(&mut rng);
+    let bootstrap = servers[0].1;
     let records = Records::new(
         ProviderStore::new(local, 1),
         ValueStore::new(Arc::default()),
@@ -275,7 +278,8 @@ async fn departed_providers_hide_no_live_one() {
         let departed = (0..departed).map(|_| wire::peer(peer(&mut rng), &[]));
         node.remote.state().providers = departed.chain([wire::peer(live, &addrs)]).collect();
         node.remote.state().client = Some(live);
-        let ((to, mut found), began) = (mpsc::channel(1), time::timer_now());
+        let (to, mut found) = mpsc::channel(1);
+        let began = time::timer_now();
         find_providers::providers(
             std::slice::from_ref(&node),
             &Semaphore::new(1),
@@ -340,7 +344,8 @@ async fn after_a_refresh_no_dead_server_is_named() {
 
 /// Announces so many keys, and checks where their records are. Returns the number of lookups, and the time.
 async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
-    let ((node, _), dir) = (joined(servers).await, tempfile::tempdir().unwrap());
+    let (node, _) = joined(servers).await;
+    let dir = tempfile::tempdir().unwrap();
     let mut order = SweepOrder::new(dir.path(), 0);
     (0..count)
         .step_by(16_384)
@@ -376,11 +381,9 @@ async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
     };
     let share =
         state.watched.iter().map(well_placed).sum::<usize>() as f64 / (watched.len() * K) as f64;
-    let (lookups, dials, minutes) = (
-        state.lookups.len(),
-        state.dials,
-        began.elapsed().as_secs_f64() / 60.0,
-    );
+    let lookups = state.lookups.len();
+    let dials = state.dials;
+    let minutes = began.elapsed().as_secs_f64() / 60.0;
     println!(
         "{count} keys: {lookups} lookups, {dials} dials, {minutes:.1} min, {share:.3} at the closest live servers"
     );

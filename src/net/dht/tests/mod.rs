@@ -97,7 +97,9 @@ async fn responses_of_several_megabytes_are_read() {
 #[tokio::test]
 async fn providers_without_addresses_are_looked_up() {
     let live = Node::new().await;
-    let (provider, addrs, lost) = (live.id(), live.net.peers().listen_addrs(), PeerId::random());
+    let provider = live.id();
+    let addrs = live.net.peers().listen_addrs();
+    let lost = PeerId::random();
     let named = providers([wire::peer(provider, &[]), wire::peer(lost, &[])]);
     let request = |peer: PeerId| (MessageType::FindNode, peer.to_bytes());
     let mut closest = wire::request(MessageType::FindNode, &provider.to_bytes());
@@ -135,10 +137,8 @@ async fn answers_have_the_addresses_that_browsers_need() {
         announce: announce.clone(),
         ..NetOptions::new(Keypair::generate_ed25519())
     };
-    let (peer, server) = (
-        Node::with(options, Arc::new(MemoryDhtStore::default())).await,
-        Node::new().await,
-    );
+    let peer = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
+    let server = Node::new().await;
     peer.meet(&server).await;
     let request = wire::request(MessageType::FindNode, b"key");
     let answer = server.net.dht().dhts[0]
@@ -275,12 +275,10 @@ async fn an_older_value_is_refused_and_costs_no_server_its_place() {
         };
         Node::with(options, Arc::new(MemoryDhtStore::default())).await
     };
-    let (server, author, other, keypair) = (
-        Node::new().await,
-        client().await,
-        client().await,
-        Keypair::generate_ed25519(),
-    );
+    let server = Node::new().await;
+    let author = client().await;
+    let other = client().await;
+    let keypair = Keypair::generate_ed25519();
     let [(key, old), (_, new)] =
         [1, 2].map(|sequence| values::tests::record(&keypair, sequence, "2100-01-01T00:00:00Z"));
     for node in [&author, &other] {

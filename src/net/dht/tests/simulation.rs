@@ -230,7 +230,8 @@ async fn every_key_is_found(size: usize) {
     let network = Network::settled(size, rng);
     let provider = network.any(rng);
     network.churn(0.1, &provider.local, rng).await;
-    let (one, many) = (keys(20, rng), keys(200, rng));
+    let one = keys(20, rng);
+    let many = keys(200, rng);
     for key in &one {
         provider.records.providers().add_own(key, time::unix_ms());
         assert!(
@@ -260,12 +261,11 @@ async fn every_key_is_found(size: usize) {
 #[tokio::test]
 async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
     let rng = &mut StdRng::seed_from_u64(1);
-    let (here, there) = (Network::settled(60, rng), Network::settled(60, rng));
-    let (provider, reader, hub) = (
-        here.any(rng),
-        there.any(rng),
-        Arc::new(Network::default()).add(rng),
-    );
+    let here = Network::settled(60, rng);
+    let there = Network::settled(60, rng);
+    let provider = here.any(rng);
+    let reader = there.any(rng);
+    let hub = Arc::new(Network::default()).add(rng);
     for network in [&here, &there] {
         network
             .nodes
@@ -274,7 +274,8 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
             .insert(hub.local, hub.clone());
         network.hubs.write().unwrap().push(hub.local);
     }
-    let (one, many) = (keys(5, rng), keys(20, rng));
+    let one = keys(5, rng);
+    let many = keys(20, rng);
     for key in &one {
         provide(&provider, std::slice::from_ref(key)).await;
     }
@@ -288,8 +289,10 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
 async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_all_keys() {
     for (size, is_whole) in [(6, true), (100, false)] {
         let rng = &mut StdRng::seed_from_u64(1);
-        let (network, key) = (Network::settled(size, rng), keys(1, rng).remove(0));
-        let (provider, peers) = (network.any(rng), network.peers());
+        let network = Network::settled(size, rng);
+        let key = keys(1, rng).remove(0);
+        let provider = network.any(rng);
+        let peers = network.peers();
         network
             .nodes
             .write()
@@ -325,7 +328,8 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
     let network = Network::settled(5, &mut StdRng::seed_from_u64(3));
     *network.dial_timeout.write().unwrap() = Duration::from_secs(10);
     let peers = network.peers();
-    let (node, gone) = (network.node(&peers[0]).unwrap(), peers[1]);
+    let node = network.node(&peers[0]).unwrap();
+    let gone = peers[1];
     let vanished = network.nodes.write().unwrap().remove(&gone).unwrap();
     // Its connections do not end with it.
     network.connected.write().unwrap().push(gone);
@@ -376,14 +380,10 @@ async fn many_keys_share_their_lookups() {
 #[tokio::test]
 async fn the_newest_value_is_found_and_spread() {
     let rng = &mut StdRng::seed_from_u64(2);
-    let (network, keypair) = (
-        Network::settled(100, rng),
-        Keypair::ed25519_from_bytes([2; 32]).unwrap(),
-    );
-    let ((key, first), (_, second)) = (
-        record(&keypair, 1, "2100-01-01T00:00:00Z"),
-        record(&keypair, 2, "2100-01-01T00:00:00Z"),
-    );
+    let network = Network::settled(100, rng);
+    let keypair = Keypair::ed25519_from_bytes([2; 32]).unwrap();
+    let (key, first) = record(&keypair, 1, "2100-01-01T00:00:00Z");
+    let (_, second) = record(&keypair, 2, "2100-01-01T00:00:00Z");
     assert_eq!(network.any(rng).get_value(&key).await.0, None);
     assert_eq!(
         network

@@ -90,10 +90,8 @@ impl Behaviour {
             self.inner
                 .on_swarm_event(FromSwarm::ConnectionEstablished(established));
             if endpoint.is_dialer() {
-                let (handler, event) = (
-                    NotifyHandler::One(connection_id),
-                    HandlerCommand::RepeatSupport,
-                );
+                let handler = NotifyHandler::One(connection_id);
+                let event = HandlerCommand::RepeatSupport;
                 self.events.push_back(ToSwarm::NotifyHandler {
                     peer_id,
                     handler,

@@ -45,8 +45,8 @@ pub(super) struct Rounds {
 
 impl Rounds {
     pub(super) fn new(now: Duration) -> Self {
-        let ((confirmed, has_result, given), observed) =
-            (Default::default(), LruCache::new(MAX_OBSERVED));
+        let (confirmed, has_result, given) = Default::default();
+        let observed = LruCache::new(MAX_OBSERVED);
         Rounds {
             next: now + PAUSES.base,
             unchanged: 1,

@@ -49,7 +49,8 @@ fn run(version: u8, input: &[u8]) -> (Vec<u8>, Vec<Multiaddr>) {
         peer: PeerId::from_bytes(&CLIENT_ID).expect("the empty identity"),
         ip: Some(CLIENT_IP),
     };
-    let (mut output, prober) = (Vec::new(), Recorder::default());
+    let mut output = Vec::new();
+    let prober = Recorder::default();
     let io = &mut tokio::io::join(input, &mut output).compat();
     let _ = if version == 1 {
         block_on(answer_v1(io, client, &prober))
@@ -122,7 +123,8 @@ mod tests {
         };
         assert_eq!(answer(&[WEBRTC, TCP, QUIC]), (v2::OK, 1, v2::OK));
         assert_eq!(answer(&[QUIC, TCP]), (v2::OK, 0, v2::E_DIAL_ERROR));
-        let (browser, relayed) = (format!("{QUIC}/webtransport"), format!("{TCP}/p2p-circuit"));
+        let browser = format!("{QUIC}/webtransport");
+        let relayed = format!("{TCP}/p2p-circuit");
         let others = [
             WEBRTC,
             &browser,

@@ -47,7 +47,8 @@ pub(in crate::net) fn start(
 }
 
 async fn serve(mut inbound: mpsc::Receiver<Inbound>, prober: &DialBack) {
-    let (mut tests, mut refusals) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut tests = FuturesUnordered::new();
+    let mut refusals = FuturesUnordered::new();
     let mut of_origin: HashMap<Option<IpAddr>, usize> = HashMap::new();
     loop {
         tokio::select! {

@@ -170,8 +170,9 @@ async fn dial_any(
     encoded: Vec<Vec<u8>>,
     prober: &dyn Prober,
 ) -> (i32, Vec<u8>) {
-    let (mut named, mut chosen, mut dials) =
-        (addresses(encoded), Vec::new(), FuturesUnordered::new());
+    let mut named = addresses(encoded);
+    let mut chosen = Vec::new();
+    let mut dials = FuturesUnordered::new();
     named.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
     for address in named
         .iter()

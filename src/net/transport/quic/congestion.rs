@@ -20,7 +20,8 @@ pub(super) struct CubicOrRenoFactory;
 
 impl ControllerFactory for CubicOrRenoFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let (mut cubic, mut reno) = (CubicConfig::default(), NewRenoConfig::default());
+        let mut cubic = CubicConfig::default();
+        let mut reno = NewRenoConfig::default();
         cubic.initial_window(INITIAL_WINDOW_BYTES);
         reno.initial_window(INITIAL_WINDOW_BYTES)
             .loss_reduction_factor(KEPT_AFTER_LOSS);

@@ -57,7 +57,8 @@ pub(super) fn listening(
     server: ServerConfig,
 ) -> io::Result<(Endpoint, SocketAddr)> {
     let socket = bind(address)?;
-    let (own, mut config) = (socket.local_addr()?, EndpointConfig::default());
+    let own = socket.local_addr()?;
+    let mut config = EndpointConfig::default();
     let secret =
         |purpose| keypair.derive_secret(format!("ipfs-kit quic {purpose} {own}").as_bytes());
     // RSA keys derive none.

@@ -74,10 +74,8 @@ impl Handshakes {
         server.send_tls13_tickets = 0;
         let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
         // Both settings share the key of retry tokens.
-        let (client, mut server) = (
-            ClientConfig::new(Arc::new(client)),
-            ServerConfig::with_crypto(Arc::new(server)),
-        );
+        let client = ClientConfig::new(Arc::new(client));
+        let mut server = ServerConfig::with_crypto(Arc::new(server));
         // The swarm's filters and limits know a connection by its first address.
         server.migration(false).validation_token.sent(0);
         // The limit of handshakes that wait for the swarm; more packets are dropped.
@@ -85,7 +83,8 @@ impl Handshakes {
             .max_incoming(1024)
             .incoming_buffer_size_total(4 << 20);
         let settings = |keep_alive_s| {
-            let (mut client, mut server) = (client.clone(), server.clone());
+            let mut client = client.clone();
+            let mut server = server.clone();
             server.transport = transport(max_streams, keep_alive_s);
             client.transport_config(server.transport.clone());
             Settings {
@@ -134,7 +133,8 @@ impl Handshakes {
             let _ = incoming.retry();
             return None;
         }
-        let (this, counted) = (self.clone(), self.0.inbound.clone());
+        let this = self.clone();
+        let counted = self.0.inbound.clone();
         Some(Box::pin(async move {
             let _counted = counted;
             this.finish(incoming.accept_with(this.settings().server.clone())?)

@@ -32,8 +32,8 @@ pub(super) fn events(
         Some((state.0.accept().await?, state))
     });
     let inbound = inbound.filter_map(move |incoming| {
-        let (local_addr, send_back_addr) =
-            (multiaddress(own), multiaddress(incoming.remote_address()));
+        let local_addr = multiaddress(own);
+        let send_back_addr = multiaddress(incoming.remote_address());
         let upgrade = handshakes.accept(incoming);
         ready(upgrade.map(|upgrade| Event::Incoming {
             listener_id,

@@ -83,10 +83,8 @@ async fn it_exchanges_streams_with_libp2ps_transport_in_both_directions() {
         sent.write_all(b"question").await.unwrap();
         sent.close().await.unwrap();
         sent.close().await.unwrap();
-        let (mut received, mut read) = (
-            poll_fn(|cx| far.poll_inbound_unpin(cx)).await.unwrap(),
-            String::new(),
-        );
+        let mut received = poll_fn(|cx| far.poll_inbound_unpin(cx)).await.unwrap();
+        let mut read = String::new();
         received.read_to_string(&mut read).await.unwrap();
         received.write_all(b", answer").await.unwrap();
         drop(received);
@@ -115,7 +113,8 @@ fn a_socket_has_a_larger_buffer_than_the_default() {
 
 #[tokio::test]
 async fn a_peer_may_open_few_streams_at_first_and_then_as_many_as_the_limit() {
-    let (mut dialler, mut listener) = (ours(), ours());
+    let mut dialler = ours();
+    let mut listener = ours();
     let address = listen(&mut listener, LOOPBACK).await;
     let ((_, mut near), (_, mut far), _) =
         connect(dial(&mut dialler, &address, PortUse::New), &mut listener).await;
@@ -140,11 +139,10 @@ async fn a_peer_may_open_few_streams_at_first_and_then_as_many_as_the_limit() {
 
 #[tokio::test]
 async fn the_listen_port_is_used_for_dialling_when_asked_and_when_it_reaches_the_peer() {
-    let (mut dialler, mut listener) = (ours(), ours());
-    let (own, address) = (
-        listen(&mut dialler, LOOPBACK).await,
-        listen(&mut listener, LOOPBACK).await,
-    );
+    let mut dialler = ours();
+    let mut listener = ours();
+    let own = listen(&mut dialler, LOOPBACK).await;
+    let address = listen(&mut listener, LOOPBACK).await;
     for (port, same) in [(PortUse::Reuse, true), (PortUse::New, false)] {
         let (.., seen) = connect(dial(&mut dialler, &address, port), &mut listener).await;
         assert_eq!(seen == own, same);
@@ -163,9 +161,11 @@ async fn the_listen_port_is_used_for_dialling_when_asked_and_when_it_reaches_the
 
 #[tokio::test]
 async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
-    let (mut dialler, mut listener) = (ours(), ours());
+    let mut dialler = ours();
+    let mut listener = ours();
     let address = listen(&mut listener, LOOPBACK).await;
-    let (mut stalled, mut retries) = (Vec::new(), Vec::new());
+    let mut stalled = Vec::new();
+    let mut retries = Vec::new();
     for _ in 0..=UNPROVEN {
         // The relay shows whether the listener has answered with a Retry packet.
         let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -174,7 +174,9 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
             &multiaddress(relay.local_addr().unwrap()),
             PortUse::Reuse,
         );
-        let (target, mut client, mut retried) = (socket_address(&address).unwrap(), None, false);
+        let target = socket_address(&address).unwrap();
+        let mut client = None;
+        let mut retried = false;
         let relaying = async {
             let mut packet = [0; 2048];
             loop {
@@ -204,7 +206,8 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
 
 #[tokio::test]
 async fn a_restarted_peer_resets_the_connections_of_its_earlier_run() {
-    let (key, mut dialler) = (Keypair::generate_ed25519(), ours());
+    let key = Keypair::generate_ed25519();
+    let mut dialler = ours();
     let (listening, address) = futures::channel::oneshot::channel();
     let (kill, killed) = futures::channel::oneshot::channel::<()>();
     let mut first = with_key(&key);
@@ -252,7 +255,8 @@ async fn a_restarted_peer_resets_the_connections_of_its_earlier_run() {
 
 #[tokio::test]
 async fn a_listener_on_all_interfaces_names_their_addresses_and_ends_when_it_is_removed() {
-    let (mut transport, id) = (ours(), ListenerId::next());
+    let mut transport = ours();
+    let id = ListenerId::next();
     transport
         .listen_on(id, "/ip4/0.0.0.0/udp/0/quic-v1".parse().unwrap())
         .unwrap();

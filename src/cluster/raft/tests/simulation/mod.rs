@@ -64,7 +64,8 @@ impl Simulation {
     /// Reports what a master that has just started applies.
     async fn watch(&self, n: u8) {
         let masters = self.masters.read().await;
-        let (mut events, applied) = (masters.raft(n).events(), self.observations.clone());
+        let mut events = masters.raft(n).events();
+        let applied = self.observations.clone();
         self.tasks.spawn("events", async move {
             while let Ok((index, event)) = events.recv().await {
                 if applied
@@ -84,10 +85,8 @@ impl Simulation {
         while !*stop.borrow_and_update() {
             for n in MASTERS {
                 count += 1;
-                let (key, value) = (
-                    format!("k{}", (count * 7 + u64::from(client)) % KEYS),
-                    format!("{client}-{count}"),
-                );
+                let key = format!("k{}", (count * 7 + u64::from(client)) % KEYS);
+                let value = format!("{client}-{count}");
                 let masters = self.masters.read().await;
                 if !masters.running().contains(&n) {
                     continue;
