@@ -71,7 +71,7 @@ impl Subject {
 }
 
 /// Time limit for an interrupted command to remove incomplete files.
-const CLEANUP_LIMIT: Duration = Duration::from_secs(30);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
@@ -104,7 +104,7 @@ pub fn main() -> ExitCode {
     }
     let outcome = runtime.block_on(cli.command.run(&context));
     match &outcome {
-        Err(Failure::Stopped) => runtime.shutdown_timeout(CLEANUP_LIMIT),
+        Err(Failure::Stopped) => runtime.shutdown_timeout(CLEANUP_TIMEOUT),
         _ => runtime.shutdown_background(),
     }
     match outcome {

@@ -422,7 +422,7 @@ impl Cluster {
             repo, net, clock, ..
         } = &self.inner.parts;
         let addrs = match addrs.is_empty() {
-            true => discovery::find(net, &token.cluster, SEARCH_LIMIT).await,
+            true => discovery::find(net, &token.cluster, SEARCH_TIMEOUT).await,
             false => addrs,
         };
         if addrs.is_empty() {
@@ -545,4 +545,4 @@ impl Cluster {
 const HOW_TO_REJOIN: &str =
     "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
 /// The time limit of a search for masters by a joining node.
-const SEARCH_LIMIT: Duration = Duration::from_secs(3);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);

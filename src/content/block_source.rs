@@ -220,7 +220,7 @@ impl BlockSource {
     /// The block's bytes. The caller may decode them at once: that is announced to [`heavy`].
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         let bytes = self.get_sized(cid, None).await?;
-        if self.is_passing() {
+        if self.is_transient() {
             self.blocks.transit().mark_read(cid);
         }
         Ok(bytes)
@@ -284,7 +284,7 @@ impl BlockSource {
                 self.fetch(cid, declared).await?
             }
         };
-        if self.reader.is_none() && !self.is_passing() {
+        if self.reader.is_none() && !self.is_transient() {
             self.store(cid, &bytes).await?;
         }
         Ok(bytes)
@@ -313,7 +313,7 @@ impl BlockSource {
     pub(super) async fn fetch_ahead(&self, cid: &Cid) -> Result<u64, ContentError> {
         if self.may_pass() && !self.blocks.has(cid).await? {
             let bytes = self.get_sized(cid, None).await?;
-            if self.is_passing() {
+            if self.is_transient() {
                 return Ok(bytes.len() as u64);
             }
         }

@@ -41,7 +41,7 @@ const MAX_READERS: usize = 20_000;
 /// How long the sources outlast the last reader, which may come back and resume.
 const LINGER: Duration = Duration::from_secs(60);
 /// How long the first reader waits for the sources, some of which call a master.
-const START_LIMIT: Duration = Duration::from_secs(5);
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 #[error("{MAX_READERS} event streams are open already; try again later")]
@@ -115,7 +115,7 @@ impl Events {
             return Err(TooManyReaders);
         }
         // A source that starts later reports what it may have missed.
-        let _ = tokio::time::timeout(START_LIMIT, demand.wait_for(|demand| demand.is_met)).await;
+        let _ = tokio::time::timeout(START_TIMEOUT, demand.wait_for(|demand| demand.is_met)).await;
         Ok(reader)
     }
 

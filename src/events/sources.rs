@@ -10,7 +10,7 @@ use tokio::sync::{
 };
 
 use super::{
-    Events, START_LIMIT,
+    Events, START_TIMEOUT,
     event::{Details, Notice, Topic},
     feed,
     members::{self, Members},
@@ -154,7 +154,7 @@ impl Sources {
                 let Some(mut stream) = feed::open(&self.net, &self.cluster, master).await else {
                     continue;
                 };
-                if is_interrupted || began.elapsed() >= START_LIMIT {
+                if is_interrupted || began.elapsed() >= START_TIMEOUT {
                     self.publish(feed::missed("a master sends them again from now on"));
                 }
                 drop(starting.take());
@@ -181,7 +181,7 @@ impl Sources {
                 let notices = members.update(status);
                 match starting.take() {
                     None => self.publish(notices),
-                    Some(_) if began.elapsed() < START_LIMIT => {}
+                    Some(_) if began.elapsed() < START_TIMEOUT => {}
                     Some(_) => self.publish([Notice::missed(
                         Topic::Members,
                         None,

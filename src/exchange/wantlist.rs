@@ -21,7 +21,7 @@ use crate::{
 /// Most entries in one message.
 const MAX_ENTRIES: usize = 512;
 /// Write timeout of a message.
-const WRITE_LIMIT: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// An idle stream is closed after this time if the peer's wantlist is empty.
 const IDLE: Duration = Duration::from_secs(60);
 const RETRY: Backoff = Backoff {
@@ -83,7 +83,7 @@ async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
         }
     }
     if let Some((_, mut stream)) = stream {
-        let _ = tokio::time::timeout(WRITE_LIMIT, stream.close()).await;
+        let _ = tokio::time::timeout(WRITE_TIMEOUT, stream.close()).await;
     }
 }
 
@@ -132,7 +132,7 @@ async fn write_message(
 ) -> Result<(), NetError> {
     let (version, io) = inner.stream(peer, stream).await?;
     let bytes = encode_wants(entries, full, *version);
-    let written = tokio::time::timeout(WRITE_LIMIT, async {
+    let written = tokio::time::timeout(WRITE_TIMEOUT, async {
         io.write_all(&bytes).await?;
         io.flush().await?;
         io.confirm().await
@@ -148,7 +148,7 @@ async fn write_message(
         Ok(Err(_)) => Err(NetError::Closed { peer }),
         Err(_) => Err(NetError::Timeout {
             what: "writing wants",
-            limit: WRITE_LIMIT,
+            limit: WRITE_TIMEOUT,
         }),
     }
 }

@@ -25,7 +25,7 @@ use crate::{
 /// How long an answer of the cluster is used.
 const FRESH: Duration = Duration::from_secs(2);
 /// How long a request waits for the cluster when there is an older answer.
-const REFRESH_LIMIT: Duration = Duration::from_millis(500);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a pin is served without a leader's word. A member that is cut off may have been removed.
 const MAX_STALE: Duration = Duration::from_secs(3600);
 /// How long a response waits for the report of its links.
@@ -202,7 +202,7 @@ impl Pinned {
         let is_pinned = match cached.unwrap_or(Cached::Unknown) {
             Cached::Fresh { is_pinned } => return Ok(is_pinned),
             Cached::Unknown => lookup().await?,
-            Cached::Stale => match timeout(REFRESH_LIMIT, lookup()).await {
+            Cached::Stale => match timeout(REFRESH_TIMEOUT, lookup()).await {
                 Ok(Ok(is_pinned)) => is_pinned,
                 // This member was removed, or its certificate has expired.
                 Ok(Err(error)) if error.kind() == Kind::Denied => {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{
     Error, Job, JobState, JobStatus, Jobs, from_json,
     reuse::{Cached, Key},
-    run::is_passing,
+    run::is_transient,
     to_json,
 };
 use crate::{
@@ -175,7 +175,7 @@ impl Jobs {
             status =
                 self.call(request(Some(MAX_WAIT_MS)))
                     .await
-                    .map_err(|error| match is_passing(&error) {
+                    .map_err(|error| match is_transient(&error) {
                         true => Error::refused(
                             error.kind(),
                             format!(

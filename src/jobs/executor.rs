@@ -13,7 +13,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
     Error, JobState, digest, lock,
-    run::{Detached, Run, is_passing},
+    run::{Detached, Run, is_transient},
     status::shortened,
 };
 use crate::{
@@ -45,7 +45,7 @@ const RETRIES: usize = 32;
 /// Most tasks for one chunk whose results cannot be fetched, or whose records are deleted.
 const MAX_RUNS: usize = 3;
 /// Time limit of one wait for a task's outcome.
-const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lifetime of a task that has expired once. Not the first choice, because masters keep its record for so long.
 const LONG_LIFE: Duration = Duration::from_millis(MAX_LIFE_MS);
 /// For so long every leader derives the same IDs for the tasks of a detached job, which have one to two such times to end.
@@ -312,7 +312,7 @@ impl<'a> Executor<'a> {
                     .run
                     .jobs
                     .cluster()?
-                    .wait_outcome(id, RECEIPT_LIMIT)
+                    .wait_outcome(id, RECEIPT_TIMEOUT)
                     .boxed()
                     .await
                 {
@@ -417,7 +417,7 @@ impl<'a> Executor<'a> {
         let id = spec.id();
         let mut permit = None;
         while let Err(error) = job.leader.submit(&spec).await {
-            if !is_passing(&error) {
+            if !is_transient(&error) {
                 return Err(error);
             } else if spec.not_after_ms <= job.leader.now_ms() {
                 return Err(ClusterError::Refused {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Error, Jobs, run::is_passing};
+use super::{Error, Jobs, run::is_transient};
 use crate::{
     base::{Cid, random},
     cluster::{
@@ -43,7 +43,7 @@ impl Lease {
         loop {
             match renew(cluster, &entry).await {
                 Ok(()) => return Ok(Lease { _release }),
-                Err(error) if !is_passing(&error) => return Err(error.into()),
+                Err(error) if !is_transient(&error) => return Err(error.into()),
                 Err(_) => {}
             }
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -64,7 +64,7 @@ use crate::{
 };
 
 /// Time limit for cancelling the tasks of foreground jobs when the node stops.
-const STOP_LIMIT: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the result of a task that ran without a cluster is kept from garbage collection.
 const KEPT: Duration = Duration::from_secs(600);
 
@@ -136,7 +136,7 @@ impl Jobs {
     pub async fn stop(&self) {
         self.stopping.cancel();
         self.stages.close();
-        if tokio::time::timeout(STOP_LIMIT, self.stages.wait())
+        if tokio::time::timeout(STOP_TIMEOUT, self.stages.wait())
             .await
             .is_err()
         {

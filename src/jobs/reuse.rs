@@ -45,7 +45,7 @@ pub const MAX_WRITES: usize = 32;
 const QUEUE: usize = 4_096;
 const LINGER: Duration = Duration::from_millis(50);
 /// Time limit for a block of a cached result.
-const BLOCK_LIMIT: Duration = Duration::from_secs(3);
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// After so many results in a row that no member has sent, only this node's are reused.
 const MAX_MISSES: usize = 2 * FETCHES;
 
@@ -263,7 +263,7 @@ impl Reuse {
             .filter(|peer| **peer != own)
             .for_each(|peer| content.hint(&result, *peer));
         if holds
-            .fetch(&content.with_timeout(BLOCK_LIMIT), result)
+            .fetch(&content.with_timeout(BLOCK_TIMEOUT), result)
             .await
             .is_err()
         {

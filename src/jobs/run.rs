@@ -246,14 +246,14 @@ impl Jobs {
         match self.cluster()?.handlers(kind, author).boxed().await {
             Err(ClusterError::Outdated { .. }) => Ok(None),
             // A job waits for its masters.
-            Err(error) if is_passing(&error) => Ok(Some(Vec::new())),
+            Err(error) if is_transient(&error) => Ok(Some(Vec::new())),
             handlers => Ok(Some(handlers?)),
         }
     }
 }
 
 /// Whether the same call may succeed later.
-pub fn is_passing(error: &impl HasKind) -> bool {
+pub fn is_transient(error: &impl HasKind) -> bool {
     matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy)
 }
 

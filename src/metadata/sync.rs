@@ -25,7 +25,7 @@ pub(super) const NEXT: Duration = Duration::from_millis(200);
 /// How much longer than the comparison itself that pause is.
 const REST: u32 = 4;
 /// Time limit of a comparison.
-const COMPARE_LIMIT: Duration = Duration::from_secs(120);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Most members that are compared with on request.
 const MAX_ASKED: usize = 8;
 /// Comparisons served at once; more are refused.
@@ -197,7 +197,7 @@ impl Space {
                 let mut new = 0;
                 for peer in others.into_iter().take(MAX_ASKED) {
                     if let Ok(Ok(more)) = tokio::time::timeout(
-                        COMPARE_LIMIT,
+                        COMPARE_TIMEOUT,
                         self.compare_with(peer, &mut in_vain, true),
                     )
                     .await
@@ -214,8 +214,11 @@ impl Space {
             }
             let peer = others[random::u64() as usize % others.len()];
             let began = time::now();
-            match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, false))
-                .await
+            match tokio::time::timeout(
+                COMPARE_TIMEOUT,
+                self.compare_with(peer, &mut in_vain, false),
+            )
+            .await
             {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
@@ -256,7 +259,7 @@ impl Space {
                     let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
                     serving.push(async move {
                         let answering = self.replica.answer(peer, stream, || self.received.notify_one());
-                        if let Ok(Err(error)) = tokio::time::timeout(COMPARE_LIMIT, answering).await {
+                        if let Ok(Err(error)) = tokio::time::timeout(COMPARE_TIMEOUT, answering).await {
                             tracing::debug!(%peer, %error, "metadata was not compared");
                         }
                         drop(slot);

@@ -13,7 +13,7 @@ use super::{
 use crate::base::{PeerId, ipns::Draft, time};
 
 /// How long a change waits to learn of a newer record elsewhere.
-const CHECK_LIMIT: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of republished names from which no further records of others are kept.
 const MAX_KEPT: usize = 10_000;
 
@@ -116,7 +116,7 @@ impl Names {
     /// The newest record here or in the network: the repo may come from a backup, or share its key with another.
     pub(super) async fn current(&self, name: PeerId) -> Result<Option<Record>, NameError> {
         let found = match self.routers() {
-            Some(routers) => routers.get(name, CHECK_LIMIT, GRACE).await.newest,
+            Some(routers) => routers.get(name, CHECK_TIMEOUT, GRACE).await.newest,
             None => None,
         };
         self.newest_known(name, found)

@@ -9,7 +9,7 @@ use super::{
     ContentPath, Name, NameError, Names, Record, Root,
     cache::{Entry, Target},
     lock,
-    routers::{Found, GRACE, ROUTING_LIMIT, Routers, dht_key, newest},
+    routers::{Found, GRACE, ROUTING_TIMEOUT, Routers, dht_key, newest},
 };
 use crate::{
     base::{HasKind, Kind, PeerId, time},
@@ -175,7 +175,9 @@ impl Names {
             .get(name)?
             .filter(|row| !row.has_expired(time::unix_ms()));
         let found = match self.routers() {
-            Some(routers) if self.fresh => routers.get(name, ROUTING_LIMIT, ROUTING_LIMIT).await,
+            Some(routers) if self.fresh => {
+                routers.get(name, ROUTING_TIMEOUT, ROUTING_TIMEOUT).await
+            }
             // A stored record counts as the first answer. For another's name a walk of the DHT may finish, though.
             Some(routers)
                 if row
@@ -184,7 +186,7 @@ impl Names {
             {
                 routers.get(name, GRACE, GRACE).await
             }
-            Some(routers) => routers.get(name, ROUTING_LIMIT, GRACE).await,
+            Some(routers) => routers.get(name, ROUTING_TIMEOUT, GRACE).await,
             None => Found::default(),
         };
         self.newest_known(name, found.newest)?.ok_or_else(|| {

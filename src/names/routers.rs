@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The time limit of a lookup, and of storing a record.
-pub(super) const ROUTING_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const ROUTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a lookup that has a record waits for a newer one.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
 
@@ -109,12 +109,12 @@ impl Routers {
         let mut puts = Vec::new();
         for router in &self.delegated {
             puts.push(timeout(
-                ROUTING_LIMIT,
+                ROUTING_TIMEOUT,
                 router.put(name, record.bytes().clone()),
             ));
         }
         let dht = timeout(
-            ROUTING_LIMIT,
+            ROUTING_TIMEOUT,
             self.dht.put_value(&key, record.bytes().to_vec()),
         );
         let (dht, routers) = tokio::join!(dht, join_all(puts));

@@ -33,7 +33,7 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 /// How often saved peers and those found by mDNS are checked for a dial that is due.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long binding the listeners may take.
-const LISTEN_LIMIT: Duration = Duration::from_secs(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A command to the swarm task.
 #[derive(Debug)]
@@ -268,11 +268,11 @@ impl Service {
             }
             Ok(())
         };
-        match tokio::time::timeout(LISTEN_LIMIT, bound).await {
+        match tokio::time::timeout(LISTEN_TIMEOUT, bound).await {
             Ok(done) => done,
             Err(_) => Err(NetError::Timeout {
                 what: "listening",
-                limit: LISTEN_LIMIT,
+                limit: LISTEN_TIMEOUT,
             }),
         }
     }

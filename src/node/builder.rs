@@ -230,7 +230,7 @@ impl NodeBuilder {
             let (content, online, notices, runner) = match assembled {
                 Ok(services) => services,
                 Err(error) => {
-                    tasks.shutdown(super::STOP_LIMIT).await;
+                    tasks.shutdown(super::STOP_TIMEOUT).await;
                     repo.close().await;
                     return Err(error);
                 }
@@ -360,7 +360,7 @@ async fn open(config: &Config) -> Result<Repo, StoreError> {
     loop {
         match try_open(config).await {
             Err(StoreError::Locked { pid, .. })
-                if pid == own && began.elapsed() < super::STOP_LIMIT =>
+                if pid == own && began.elapsed() < super::STOP_TIMEOUT =>
             {
                 tokio::time::sleep(LOCK_RETRY).await;
             }

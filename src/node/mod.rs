@@ -49,10 +49,10 @@ use crate::{
 };
 
 /// How long a node may take to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(4);
+const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The part of that for flushing the files tree (MFS).
-const FLUSH_LIMIT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node. Cheap to clone; all clones are the same node. Its services run, and keep the repo locked, until
 /// [`Node::stop`]: dropping it does not end them.
@@ -253,9 +253,9 @@ impl Node {
             online.cluster.hand_over().await;
         }
         self.tiering().finish().await;
-        let ended = self.inner.tasks.shutdown(STOP_LIMIT).await;
+        let ended = self.inner.tasks.shutdown(STOP_TIMEOUT).await;
         let files = self.inner.content.files();
-        match tokio::time::timeout(FLUSH_LIMIT, files.settle()).await {
+        match tokio::time::timeout(FLUSH_TIMEOUT, files.settle()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::warn!(%error, "changes of the files tree that were not flushed are lost")

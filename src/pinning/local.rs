@@ -30,7 +30,7 @@ const TABLE: &str = "pin_requests";
 /// How often a fetch checks that its request still exists and is within its quota.
 const CHECK: Duration = Duration::from_millis(250);
 /// The wait for one block, after which other requests get their turn.
-const BLOCK_LIMIT: Duration = Duration::from_secs(20);
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 const PAGE: usize = 1_000;
 
 /// The catalog's rows in [`TABLE`].
@@ -75,7 +75,7 @@ impl LocalRequests {
         );
         let content = content
             .for_purpose(Purpose::Cluster)
-            .with_timeout(BLOCK_LIMIT);
+            .with_timeout(BLOCK_TIMEOUT);
         let is_audited = watch::Sender::new(false);
         LocalRequests {
             copier: Copier::new(&content),

@@ -25,7 +25,7 @@ const MIN_BLOCK_BYTES: u64 = 4_096;
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the repair of blocks that no peer had is tried again.
 const RETRY: Duration = Duration::from_secs(600);
-const FETCH_LIMIT: Duration = Duration::from_secs(20);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 const CONCURRENT_REPAIRS: usize = 64;
 
 /// Stored, so that restarts neither postpone a pass nor begin it anew.
@@ -100,7 +100,7 @@ impl Scrub {
                     .unwrap_or_default(),
             )
             .await;
-            if let Err(error) = Box::pin(self.content.heal_archived(FETCH_LIMIT)).await {
+            if let Err(error) = Box::pin(self.content.heal_archived(FETCH_TIMEOUT)).await {
                 tracing::warn!(%error, "archived content is not repaired");
             }
         }
@@ -161,7 +161,7 @@ impl Scrub {
 
     async fn repair(&self, damaged: Vec<Damage>) {
         let repair = |damage| async move {
-            match self.content.heal(damage, FETCH_LIMIT).await {
+            match self.content.heal(damage, FETCH_TIMEOUT).await {
                 Ok(fault) if fault.mended => _ = self.repaired.inc(),
                 Ok(fault) => {
                     tracing::warn!(

@@ -25,7 +25,7 @@ const MAX_TEXT_BYTES: usize = 4_096;
 /// The pause after each line of the log, which slows down a plugin that floods it.
 const LOG_PAUSE: Duration = Duration::from_millis(1);
 /// How long a process may take to end by itself.
-const END_LIMIT: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Variables with the daemon's own settings and secrets.
 const PRIVATE_PREFIXES: [&str; 2] = ["IPFS_KIT_", "AWS_"];
 
@@ -157,7 +157,7 @@ impl Process {
             while self.last_logged.changed().await.is_ok() {}
             self.child.wait().await
         };
-        let _ = tokio::time::timeout(END_LIMIT, ending).await;
+        let _ = tokio::time::timeout(END_TIMEOUT, ending).await;
         let status = self
             .child
             .try_wait()
@@ -176,7 +176,7 @@ impl Process {
     pub async fn stop(mut self) {
         drop(self.input);
         let _ = tokio::time::timeout(
-            END_LIMIT,
+            END_TIMEOUT,
             futures::future::join(self.child.wait(), self.log),
         )
         .await;

@@ -18,7 +18,7 @@ const RESTART: Backoff = Backoff {
     max: Duration::from_secs(60),
 };
 /// The least time limit of a start, which may import large libraries.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
 /// The result of the request `start`.
@@ -122,7 +122,7 @@ impl Supervisor {
         let start = json!({"name": spec.name, "config": spec.config.clone().unwrap_or_default()})
             .to_string();
         let offer = process
-            .request("start", &start, spec.timeout().max(START_LIMIT))
+            .request("start", &start, spec.timeout().max(START_TIMEOUT))
             .await?
             .map_err(Fault::Start)?;
         let Offer { methods, topics } =

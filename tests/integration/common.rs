@@ -1,5 +1,5 @@
 //! Starts real daemons from the built binary on free loopback ports, and runs its commands against them.
-// Other processes send no events to wait on, so this file polls with the clock, up to `WAIT_LIMIT`.
+// Other processes send no events to wait on, so this file polls with the clock, up to `WAIT_TIMEOUT`.
 #![allow(clippy::disallowed_methods)]
 
 use std::{
@@ -14,7 +14,7 @@ use std::{
 use serde_json::Value;
 
 /// The limit of a single wait. Reaching it means a bug, not a slow machine.
-pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The path of the binary under test: `IPFS_KIT_TESTED`, or the one built with the tests.
 pub fn binary_path() -> String {
@@ -144,7 +144,7 @@ impl Daemon {
             log,
             stderr: Some(stderr),
         };
-        let deadline = Instant::now() + WAIT_LIMIT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             match daemon.log.recv_timeout(left) {
@@ -341,7 +341,7 @@ impl Drop for Daemon {
 
 /// Polls until `ask` returns a value.
 pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-    within(WAIT_LIMIT, what, ask)
+    within(WAIT_TIMEOUT, what, ask)
 }
 
 /// As [`eventually`], with another time limit.

@@ -22,7 +22,7 @@ use libp2p::{
 };
 use quinn::crypto::rustls::QuicClientConfig;
 
-use crate::common::{Daemon, Start, WAIT_LIMIT, eventually, timed};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT, eventually, timed};
 
 const QUIC: &str = "/ip4/127.0.0.1/udp/0/quic-v1";
 /// Connection attempts, and how many of them stay open at a time.
@@ -127,7 +127,7 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     let now = std::time::Instant::now();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut answer = [0; 2048];
-    socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     // More than `swarm.pending_connections`. As if their senders were forged, they ignore the answer.
     for _ in 0..400 {
         let (_, mut connection) = endpoint

@@ -5,7 +5,7 @@ use std::{fs, net::UdpSocket, path::Path, process::Command};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::{Cluster, Daemon, Start, WAIT_LIMIT, binary, eventually};
+use crate::common::{Cluster, Daemon, Start, WAIT_TIMEOUT, binary, eventually};
 
 /// The files `one` and `two`, within their CIDs.
 const ONE: &str = "/ipfs/bafkqaa3pnzsq";
@@ -254,7 +254,7 @@ fn members_of_a_cluster_use_the_name_of_a_leecher() {
 fn dns_server(texts: [&'static str; 3]) -> String {
     const QUESTION: &[u8] = b"\x08_dnslink\x04site\x07example\x03org\x00\x00\x10\x00\x01";
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let address = socket.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         let mut query = [0; 512];

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::{Daemon, FORM, Start, WAIT_LIMIT, eventually, form, http};
+use crate::common::{Daemon, FORM, Start, WAIT_TIMEOUT, eventually, form, http};
 
 const ABSENT: &str = "QmT78zSuBmuS4z925WZfrqQ1qHaJ56DQaTfyMUF7F8ff5o";
 
@@ -57,7 +57,7 @@ fn connect(daemon: &Daemon) -> std::io::Result<TcpStream> {
 /// Sends the head of a request, and waits until it is the `nth` in flight.
 fn begin(daemon: &Daemon, request: &str, length: usize, nth: u64) -> TcpStream {
     let mut stream = connect(daemon).unwrap();
-    stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let head = format!(
         "Host: localhost\r\nConnection: close\r\nContent-Type: {}\r\nContent-Length: {length}",
         FORM.1

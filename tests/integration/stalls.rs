@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
 };
 
-use crate::common::{Daemon, FORM, Start, WAIT_LIMIT, eventually};
+use crate::common::{Daemon, FORM, Start, WAIT_TIMEOUT, eventually};
 
 #[test]
 fn a_files_command_that_waits_for_a_block_stalls_no_other() {
@@ -94,7 +94,7 @@ fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
         daemon.api.rsplit('/').next().unwrap()
     ))
     .unwrap();
-    stream.set_write_timeout(Some(WAIT_LIMIT / 2)).unwrap();
+    stream.set_write_timeout(Some(WAIT_TIMEOUT / 2)).unwrap();
     let head =
         "POST /api/v0/add HTTP/1.1\r\nHost: localhost\r\nUser-Agent: test\r\nConnection: close";
     write!(

@@ -9,7 +9,7 @@ use std::{
 use ipfs_kit::base::PeerId;
 use rustix::process::Signal;
 
-use crate::common::{Daemon, Start, WAIT_LIMIT, binary, eventually, http, within};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, eventually, http, within};
 
 #[test]
 fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
@@ -94,7 +94,7 @@ fn an_idle_connection_to_a_frozen_peer_is_closed() {
     };
     assert!(connected(&frozen));
     frozen.signal(Signal::STOP);
-    within(3 * WAIT_LIMIT, "the connection is closed", || {
+    within(3 * WAIT_TIMEOUT, "the connection is closed", || {
         (!connected(&frozen)).then_some(())
     });
     assert!(connected(&awake));
@@ -152,7 +152,7 @@ fn a_daemon_has_more_connections_than_its_soft_limit_of_open_files() {
     let header = b"\x13/multistream/1.0.0\n";
     let greet = |_| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(header).unwrap();
         stream.read_exact(&mut [0; 20]).unwrap();
         stream

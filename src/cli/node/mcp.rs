@@ -17,7 +17,7 @@ use crate::{
 
 /// Below the minute after which most clients give up, so that the assistant learns the cause.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-const SHUTDOWN_LIMIT: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves the Model Context Protocol.
 #[derive(Args, Debug)]
@@ -137,6 +137,6 @@ async fn serve_http(
     )
     .spawn(mcp::handler(server, guards), &tasks);
     stop.wait().await;
-    tasks.shutdown(SHUTDOWN_LIMIT).await;
+    tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     Ok(())
 }

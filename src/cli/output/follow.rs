@@ -10,7 +10,7 @@ use super::{Context, Failure};
 use crate::cli::{args::Format, output};
 
 /// The least time limit for opening a stream, however short it is followed.
-const OPEN_LIMIT: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub struct FollowArgs {
@@ -30,7 +30,7 @@ impl FollowArgs {
         let opened = tokio::time::timeout(
             context
                 .timeout()
-                .map_or(Duration::MAX, |limit| limit.max(OPEN_LIMIT)),
+                .map_or(Duration::MAX, |limit| limit.max(OPEN_TIMEOUT)),
             open,
         )
         .await;

@@ -23,7 +23,7 @@ pub(crate) use crate::cluster::link::catalog_messages::{
 pub(crate) use crate::cluster::state::catalog::*;
 
 /// The time that a holder gets to walk a DAG.
-const MEASURE_LIMIT: Duration = Duration::from_secs(120);
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Splits items into parts that fit into a log entry.
 fn parts<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
@@ -291,8 +291,8 @@ impl Cluster {
         let link = self.link().ok()?;
         let request = RpcRequest::Catalog(Box::new(CatalogRequest::Measure { cid, origins }));
         let response = match holder == link.peer {
-            true => link.call_any_master(request, MEASURE_LIMIT).await,
-            false => link.call_member(holder, request, MEASURE_LIMIT).await,
+            true => link.call_any_master(request, MEASURE_TIMEOUT).await,
+            false => link.call_member(holder, request, MEASURE_TIMEOUT).await,
         };
         match response {
             Ok(RpcResponse::Catalog(response)) => match *response {

@@ -19,7 +19,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(30), Duration::from_s
 /// An obstacle is logged when it has lasted for the first time, and again after each second one.
 const REMINDER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Time limit for a new cluster to reach this build's feature level.
-const LEVEL_LIMIT: Duration = Duration::from_secs(2);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a member tells another cluster at its join addresses of itself.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -180,7 +180,7 @@ impl Enrolment {
                     .level()
                     .is_ok_and(|level| level == FEATURE_LEVEL)
             });
-            let _ = tokio::time::timeout(LEVEL_LIMIT, raised).await;
+            let _ = tokio::time::timeout(LEVEL_TIMEOUT, raised).await;
         }
         Ok(())
     }

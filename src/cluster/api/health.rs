@@ -2,7 +2,7 @@
 
 use futures::Stream;
 
-use crate::cluster::health::alert_events::{self, AlertEvent, CALL_LIMIT};
+use crate::cluster::health::alert_events::{self, AlertEvent, CALL_TIMEOUT};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, member_messages::MembersRequest, payload,
     rpc::StatusResponse, unexpected,
@@ -111,7 +111,8 @@ impl Cluster {
     pub(crate) async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
         let request = RpcRequest::Members(MembersRequest::Wiped);
         if let (None, Ok(link)) = (status.leader, self.link())
-            && let Ok(RpcResponse::Members(wiped)) = link.call_any_master(request, CALL_LIMIT).await
+            && let Ok(RpcResponse::Members(wiped)) =
+                link.call_any_master(request, CALL_TIMEOUT).await
         {
             let names = wiped
                 .into_iter()
@@ -141,7 +142,7 @@ impl Cluster {
         let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else {
             return;
         };
-        let status = link.call_any_master(RpcRequest::Status, CALL_LIMIT).await;
+        let status = link.call_any_master(RpcRequest::Status, CALL_TIMEOUT).await;
         link.metrics.no_leader(
             !matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()),
         );

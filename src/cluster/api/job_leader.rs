@@ -30,7 +30,7 @@ const RETRY: Duration = Duration::from_millis(100);
 /// How often the term is compared, in case the leadership was lost and won again unseen.
 const CHECK_TERM: Duration = Duration::from_secs(1);
 /// How long a new cluster may take to reach its feature level.
-const LEVEL_LIMIT: Duration = Duration::from_secs(8);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(8);
 /// The most spread nodes above a part whose owners are looked up.
 const MAX_NODES_ABOVE: usize = 256;
 /// Records that are read at once.
@@ -267,7 +267,7 @@ impl JobLeader {
         let raft = &self.tasks.raft;
         let began = crate::base::time::now();
         while raft.state().level().map_err(storage)? < level {
-            if began.elapsed() > LEVEL_LIMIT {
+            if began.elapsed() > LEVEL_TIMEOUT {
                 return Err(refused(
                     Kind::Conflict,
                     format!("{what} once all masters are upgraded"),

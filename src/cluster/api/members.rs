@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::base::{HasKind, Kind, PeerId, Role, id_text};
-use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::link::LOG_TIMEOUT;
 use crate::cluster::local::member_file::{self, NextRole};
 use crate::cluster::membership::{
     leechers::{self, answers, set_removed},
     manage::{
-        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, await_lost_vote,
+        HAND_OVER_TIMEOUT, SWITCH_PAUSE, SWITCH_TIMEOUT, ask_to_switch, await_lost_vote,
         check_copies_elsewhere, check_other_master, find, no_hand_over, no_switch, remove,
         transfer_leader,
     },
@@ -20,11 +20,11 @@ use crate::cluster::state::Command;
 use crate::cluster::{Cluster, ClusterError};
 
 /// Time limit for returning the tasks of a node that stops.
-const RETURN_LIMIT: Duration = Duration::from_millis(600);
+const RETURN_TIMEOUT: Duration = Duration::from_millis(600);
 /// Time limit for a change of the voters to end before a leader stops.
-const SETTLE_LIMIT: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for another master to take the leadership from one that stops.
-const STOP_LIMIT: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lifetime of the token for a switch of roles. A node that is off for longer has to join with a new one.
 const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
 
@@ -79,7 +79,7 @@ impl Cluster {
         } else {
             Command::Undrain { node }
         };
-        link.propose_one(command, LOG_LIMIT).await?;
+        link.propose_one(command, LOG_TIMEOUT).await?;
         let state = match (member.state, draining) {
             (MemberState::Lost, _) => MemberState::Lost,
             (_, true) => MemberState::Draining,
@@ -118,7 +118,7 @@ impl Cluster {
         let led = status.wait_for(|s| {
             s.leader_info.is_some() && to.map_or(s.leader != before, |to| s.leader == Some(to))
         });
-        let led = tokio::time::timeout(HAND_OVER_LIMIT, led)
+        let led = tokio::time::timeout(HAND_OVER_TIMEOUT, led)
             .await
             .map_err(|_| no_hand_over("lead"))?;
         let leader = led
@@ -138,7 +138,7 @@ impl Cluster {
         let link = services.link.clone();
         services.worker.stopping.cancel();
         if link.role != Role::Leecher
-            && tokio::time::timeout(RETURN_LIMIT, services.worker.tasks_returned.cancelled())
+            && tokio::time::timeout(RETURN_TIMEOUT, services.worker.tasks_returned.cancelled())
                 .await
                 .is_err()
         {
@@ -152,14 +152,14 @@ impl Cluster {
             return;
         }
         if !matches!(
-            tokio::time::timeout(SETTLE_LIMIT, side.raft.settled()).await,
+            tokio::time::timeout(SETTLE_TIMEOUT, side.raft.settled()).await,
             Ok(Ok(()))
         ) {
             tracing::warn!(
                 "a change of the voting masters is not complete; the others may need this one to elect a leader"
             );
         }
-        match tokio::time::timeout(STOP_LIMIT, transfer_leader(&link, None)).await {
+        match tokio::time::timeout(STOP_TIMEOUT, transfer_leader(&link, None)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "no other master takes the leadership"),
             Err(_) => tracing::debug!("no other master takes the leadership in time"),
@@ -213,7 +213,8 @@ impl Cluster {
             drop(link);
             let mut roles = self.watch_role();
             let switched =
-                tokio::time::timeout(SWITCH_LIMIT, roles.wait_for(|now| *now == Some(role))).await;
+                tokio::time::timeout(SWITCH_TIMEOUT, roles.wait_for(|now| *now == Some(role)))
+                    .await;
             switched
                 .map_err(|_| no_switch(member.peer, role))?
                 .map_err(|_| ClusterError::Stopped)?;

@@ -13,7 +13,7 @@ use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
 /// Timeout of a question that a command can do without.
-const WARNING_LIMIT: Duration = Duration::from_secs(3);
+const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Cluster {
     /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns when the pins are in the
@@ -138,7 +138,7 @@ impl Cluster {
             after: None,
         };
         let response = link
-            .call_leader(RpcRequest::Copies(request), WARNING_LIMIT)
+            .call_leader(RpcRequest::Copies(request), WARNING_TIMEOUT)
             .await
             .ok()?;
         let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else {

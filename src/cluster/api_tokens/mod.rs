@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    link::{LOG_LIMIT, Link},
+    link::{LOG_TIMEOUT, Link},
     model::{ClusterError, refused},
     state::rows::{Table, Write},
 };
@@ -68,11 +68,11 @@ pub(crate) struct ApiTokens(pub(super) Arc<Link>);
 impl ApiTokens {
     /// Differs after every change; `None` before the first.
     pub async fn version(&self) -> Result<Option<u64>, ClusterError> {
-        Box::pin(self.0.row::<Version>("", LOG_LIMIT)).await
+        Box::pin(self.0.row::<Version>("", LOG_TIMEOUT)).await
     }
 
     pub async fn all(&self) -> Result<ByName, ClusterError> {
-        Box::pin(self.0.rows::<Records>(LOG_LIMIT)).await
+        Box::pin(self.0.rows::<Records>(LOG_TIMEOUT)).await
     }
 
     pub async fn create(&self, token: &ApiTokenRecord) -> Result<(), ClusterError> {
@@ -108,7 +108,7 @@ impl ApiTokens {
         let key = data_encoding::HEXLOWER.encode(&token.sha256);
         Box::pin(
             self.0
-                .update::<Imported, _>(&key, LOG_LIMIT, |imported_ms, writes| {
+                .update::<Imported, _>(&key, LOG_TIMEOUT, |imported_ms, writes| {
                     if imported_ms.is_none() {
                         *imported_ms = Some(token.created_ms);
                         writes.extend([
@@ -133,7 +133,7 @@ impl ApiTokens {
             let planned = plan(&self.all().await?)?;
             let committing = self
                 .0
-                .update::<Version, _>("", LOG_LIMIT, |version, writes| {
+                .update::<Version, _>("", LOG_TIMEOUT, |version, writes| {
                     let is_current = *version == seen;
                     if is_current {
                         *version = Some(new_version());

@@ -20,7 +20,7 @@ use crate::cluster::model::{ClusterError, Token, secret::Secret};
 use crate::net::{NetError, resolve_host};
 
 /// Time limit for dialling an address and for its answer.
-const ASK_LIMIT: Duration = Duration::from_secs(4);
+const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The result of a round.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl Founding {
             &secrets,
             Some(Outsider::MemberOf(link.cluster)),
         );
-        if let Ok(Err(error)) = tokio::time::timeout(ASK_LIMIT, asking).await {
+        if let Ok(Err(error)) = tokio::time::timeout(ASK_TIMEOUT, asking).await {
             tracing::debug!(%error, "the other cluster was not told of this member");
         }
     }
@@ -183,9 +183,9 @@ impl Founding {
         };
         let late = ClusterError::Timeout {
             what: "an answer".into(),
-            limit: ASK_LIMIT,
+            limit: ASK_TIMEOUT,
         };
-        let answer = tokio::time::timeout(ASK_LIMIT, Box::pin(asking))
+        let answer = tokio::time::timeout(ASK_TIMEOUT, Box::pin(asking))
             .await
             .unwrap_or(Err(late));
         (addr, peer, answer)

@@ -26,7 +26,7 @@ const MAX_MESSAGE_BYTES: usize = 2048;
 const MAX_STREAMS: (usize, usize) = (8, 256);
 const MAX_CALLERS: usize = 64;
 /// Time limit for reading a question and answering it.
-const SERVE_LIMIT: Duration = Duration::from_secs(5);
+const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lifetime of the join token in an answer, in milliseconds.
 const TOKEN_MS: u64 = 10 * 60_000;
 
@@ -154,7 +154,7 @@ impl Founding {
                 closed
             };
             if !matches!(
-                tokio::time::timeout(SERVE_LIMIT, serving).await,
+                tokio::time::timeout(SERVE_TIMEOUT, serving).await,
                 Ok(Some(()))
             ) {
                 tracing::debug!(%peer, "a question about founding was not answered");
@@ -218,9 +218,9 @@ async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
 
     // The caller repeats its question, so a failure needs no retry.
     let _ = match (outsider, question.role) {
-        (Outsider::MasterAt(_), Role::Master) => link.call_any_master(request, SERVE_LIMIT).await,
+        (Outsider::MasterAt(_), Role::Master) => link.call_any_master(request, SERVE_TIMEOUT).await,
         (Outsider::MemberOf(_), Role::Master | Role::Worker) => {
-            link.call_leader(request, SERVE_LIMIT).await
+            link.call_leader(request, SERVE_TIMEOUT).await
         }
         _ => return,
     };

@@ -13,7 +13,7 @@ use crate::cluster::model::{
 /// The leader looks for problems once in this time.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time limit of a call to the leader.
-pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many failed calls in a row the alert `no-leader` opens. An election ends sooner.
 const MAX_FAILURES: u32 = 3;
 
@@ -37,7 +37,11 @@ struct Watcher {
 
 impl Watcher {
     async fn check(&mut self) -> Vec<AlertEvent> {
-        let found = match self.link.call_leader(RpcRequest::Alerts, CALL_LIMIT).await {
+        let found = match self
+            .link
+            .call_leader(RpcRequest::Alerts, CALL_TIMEOUT)
+            .await
+        {
             Ok(RpcResponse::Alerts(alerts)) => {
                 self.failures = 0;
                 alerts

@@ -19,7 +19,7 @@ use crate::cluster::state::{Command, FEATURE_LEVEL, Reply, Request};
 use crate::net::NetError;
 
 /// Time limit of a call to one master, after which the next one is called.
-const ASK_LIMIT: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The least time that is worth another call to the leader.
 pub(crate) const LAST_ATTEMPT: Duration = Duration::from_secs(1);
@@ -154,7 +154,7 @@ impl Link {
     ) -> Option<RpcResponse> {
         let wait_ms = ask.wait_ms();
         let patience =
-            limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
+            limit.min(ASK_TIMEOUT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
         let mut elections = self.elections();
         tokio::select! {
             biased;
@@ -238,7 +238,7 @@ impl Link {
     }
 
     async fn call_in_turn(&self, ask: RpcRequest, limit: Duration) -> Response {
-        let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
+        let patience = ASK_TIMEOUT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {
             'rounds: loop {
@@ -407,7 +407,7 @@ impl Link {
                         let replaced =
                             changes.wait_for(|now| now.leader.is_some_and(|other| other != node));
                         let answer = tokio::select! {
-                            answer = self.call(info.peer, RpcRequest::Propose(requests.clone()), ASK_LIMIT) => answer,
+                            answer = self.call(info.peer, RpcRequest::Propose(requests.clone()), ASK_TIMEOUT) => answer,
                             _ = replaced => Ok(RpcResponse::Elsewhere { leader: None, masters: Vec::new() }),
                         };
                         match answer {

@@ -24,7 +24,7 @@ const REDIAL: Backoff = Backoff {
 };
 /// The interval of a master's heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-const HEARTBEAT_LIMIT: Duration = Duration::from_millis(2_500);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A heartbeat that takes longer comes after its sender counts as lost.
 const LATE_HEARTBEAT: Duration = Duration::from_secs(10);
 /// How often other members refresh the masters' addresses and their certificate while all masters are connected.
@@ -159,7 +159,7 @@ pub async fn refresh(link: Arc<Link>) {
             .into_iter()
             .filter(|p| link.net.peers().is_connected(p))
         {
-            match link.call(peer, hello(&link), HEARTBEAT_LIMIT).await {
+            match link.call(peer, hello(&link), HEARTBEAT_TIMEOUT).await {
                 Ok(RpcResponse::Hello {
                     leader,
                     masters,
@@ -185,7 +185,7 @@ pub async fn call_all_masters(link: &Link) {
     let calls = link
         .candidates(None)
         .into_iter()
-        .map(|peer| link.call(peer, hello(link), HEARTBEAT_LIMIT));
+        .map(|peer| link.call(peer, hello(link), HEARTBEAT_TIMEOUT));
     calls
         .collect::<FuturesUnordered<_>>()
         .any(|response| std::future::ready(response.is_ok()))
@@ -227,11 +227,11 @@ impl Unreachable {
         link.tasks.spawn("heartbeat", async move {
             let _ = respond.send(own.call(peer, hello(&own), LATE_HEARTBEAT).await);
         });
-        let answer = match tokio::time::timeout(HEARTBEAT_LIMIT, response).await {
+        let answer = match tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await {
             Ok(answer) => answer.ok()?,
             Err(_) => Err(ClusterError::Timeout {
                 what: format!("an answer of {peer}"),
-                limit: HEARTBEAT_LIMIT,
+                limit: HEARTBEAT_TIMEOUT,
             }),
         };
         let reached = !matches!(

@@ -16,7 +16,7 @@ use crate::base::PeerId;
 
 /// Members that are notified at once, and the time that each has to answer.
 const PARALLEL: usize = 256;
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A master's answer is overdue after this time.
 const OVERDUE: Duration = Duration::from_millis(400);
 
@@ -74,7 +74,7 @@ pub async fn inquire(link: Arc<Link>) {
             let leader_answers = async {
                 leader == from
                     || link
-                        .call_member(leader, hello(&link), CALL_LIMIT)
+                        .call_member(leader, hello(&link), CALL_TIMEOUT)
                         .await
                         .is_ok()
             };
@@ -98,7 +98,7 @@ async fn other_leader(link: &Link, silent: PeerId) -> Option<(PeerId, PeerId)> {
     let ask = |master| async move {
         (
             master,
-            link.call_member(master, hello(link), CALL_LIMIT).await,
+            link.call_member(master, hello(link), CALL_TIMEOUT).await,
         )
     };
     let others = link
@@ -144,7 +144,7 @@ async fn notify_members(link: &Link, leader: PeerId) {
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
     let tell = |peer| async move {
         if let Err(error) = link
-            .call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT)
+            .call_member(peer, RpcRequest::Elected(leader), CALL_TIMEOUT)
             .await
         {
             tracing::debug!(%peer, %error, "a member was not notified of the new leader");

@@ -59,7 +59,7 @@ pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
 const MAX_MASTERS: usize = 64;
 
 /// Time limit for a proposal.
-pub(crate) const LOG_LIMIT: Duration = Duration::from_secs(6);
+pub(crate) const LOG_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout of a request for which the caller gives none.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 

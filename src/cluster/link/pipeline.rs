@@ -38,7 +38,7 @@ const MAX_STREAMS: (usize, usize) = (8, 4_096);
 /// Concurrent calls of one leecher and of all leechers, a batch counting for each task; more are refused as busy.
 const MAX_CALLS: (usize, usize) = (2_048, 8_192);
 /// Time limit for the first frame.
-const OPENING_LIMIT: Duration = Duration::from_secs(5);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller closes a stream after this time without a request, which is longer than any call; the master after twice
 /// that.
 const IDLE: Duration = Duration::from_secs(30);
@@ -213,7 +213,7 @@ async fn serve_stream(
     streams: &Arc<PeerLimits>,
     calls: &Arc<PeerLimits>,
 ) -> Result<(), ClusterError> {
-    let Ok(opening) = timeout(OPENING_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES)).await
+    let Ok(opening) = timeout(OPENING_TIMEOUT, frame::read(&mut stream, MAX_FRAME_BYTES)).await
     else {
         return Ok(());
     };
@@ -230,7 +230,7 @@ async fn serve_stream(
             frame::read_bytes(&mut stream, MAX_FRAME_BYTES).await?;
             frame::write(&mut stream, &refusal).await
         };
-        return Ok(timeout(OPENING_LIMIT, refusing).await.unwrap_or(Ok(()))?);
+        return Ok(timeout(OPENING_TIMEOUT, refusing).await.unwrap_or(Ok(()))?);
     }
     let is_member = link.is_member(&peer);
     let from = &certificate;

@@ -20,9 +20,9 @@ const MAX_CALLS: usize = 256;
 /// Concurrent waits for outcomes, of one leecher and of all leechers; more are refused as busy.
 const MAX_WAITS: (usize, usize) = (512, 2_048);
 /// Time limit for reading a call.
-const READ_LIMIT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for writing a response.
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for an outcome, in milliseconds.
 pub const MAX_WAIT_MS: u32 = 20_000;
 
@@ -123,10 +123,10 @@ async fn serve(
             .await
             .map_err(frame::FrameError::Io)
     };
-    let written = tokio::time::timeout(WRITE_LIMIT, writing).await;
+    let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     Ok(written.map_err(|_| ClusterError::Timeout {
         what: format!("{peer} to take its answer"),
-        limit: WRITE_LIMIT,
+        limit: WRITE_TIMEOUT,
     })??)
 }
 
@@ -162,10 +162,10 @@ pub(crate) async fn read<T: serde::de::DeserializeOwned>(
     stream: &mut Stream,
     peer: PeerId,
 ) -> Result<T, ClusterError> {
-    let frame = tokio::time::timeout(READ_LIMIT, frame::read(stream, MAX_CALL_BYTES)).await;
+    let frame = tokio::time::timeout(READ_TIMEOUT, frame::read(stream, MAX_CALL_BYTES)).await;
     let frame = frame.map_err(|_| ClusterError::Timeout {
         what: format!("a call of {peer}"),
-        limit: READ_LIMIT,
+        limit: READ_TIMEOUT,
     })??;
     frame.ok_or(ClusterError::Protocol {
         peer,

@@ -12,7 +12,7 @@ use crate::base::{PeerId, time};
 use crate::cluster::model::clocks::{ClockReading, Clocks, LocalTime};
 
 /// How long a leader's first entry, and the first submission, wait for the masters' clocks.
-const SETTLE_LIMIT: Duration = Duration::from_secs(2);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster's clock on one node. Clones share their state.
 #[derive(Clone)]
@@ -92,12 +92,12 @@ impl Clock {
         }
     }
 
-    /// Waits, once and for [`SETTLE_LIMIT`] at most, until the clocks of a majority of the masters are known: the time
+    /// Waits, once and for [`SETTLE_TIMEOUT`] at most, until the clocks of a majority of the masters are known: the time
     /// in a log entry or a spec cannot be corrected later.
     pub async fn settled(&self) {
         let mut settled = self.inner.settled.subscribe();
         if !*settled.borrow()
-            && tokio::time::timeout(SETTLE_LIMIT, settled.wait_for(|is| *is))
+            && tokio::time::timeout(SETTLE_TIMEOUT, settled.wait_for(|is| *is))
                 .await
                 .is_err()
         {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{Members, leechers, readmission, tokens};
 use crate::base::{Kind, NodeId, PeerId, Role, frame, random};
 use crate::cluster::link::{
-    LOG_LIMIT, Link, Master, Response, RpcResponse,
+    LOG_TIMEOUT, Link, Master, Response, RpcResponse,
     rpc::{Admission, JoinRequest, MAX_ADDRS},
     server::read,
 };
@@ -136,7 +136,7 @@ async fn admit(
     let command = Command::Admit { member, token_id };
     let admitting = async {
         loop {
-            match link.propose_one(command.clone(), LOG_LIMIT).await {
+            match link.propose_one(command.clone(), LOG_TIMEOUT).await {
                 Ok(Reply::Admitted { node, .. }) => return Ok(node),
                 Ok(_) => {
                     return Err(ClusterError::Raft {
@@ -153,7 +153,7 @@ async fn admit(
             }
         }
     };
-    let limit = LOG_LIMIT;
+    let limit = LOG_TIMEOUT;
     match tokio::time::timeout(limit, admitting).await {
         Ok(node) => node,
         Err(_) => Err(ClusterError::Timeout {

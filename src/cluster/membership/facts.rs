@@ -9,7 +9,7 @@ use std::{
 use super::{leechers, manage, readmission};
 use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
 use crate::cluster::link::{
-    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
+    LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
     unexpected,
 };
 use crate::cluster::model::{Certificate, ClusterError, MemberState, refused, storage};
@@ -46,10 +46,11 @@ pub(crate) async fn answer(
             if has_copies {
                 check_holders(raft.state(), node, copies)?;
             }
-            link.propose_one(Command::Drain { node }, LOG_LIMIT).await?;
+            link.propose_one(Command::Drain { node }, LOG_TIMEOUT)
+                .await?;
         }
         (MembersRequest::Undrain, Some(node)) => drop(
-            link.propose_one(Command::Undrain { node }, LOG_LIMIT)
+            link.propose_one(Command::Undrain { node }, LOG_TIMEOUT)
                 .await?,
         ),
         (_, None) => return Err(refused(Kind::Denied, "only workers drain themselves")),
@@ -162,7 +163,7 @@ async fn record(
                 .map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)),
         );
     }
-    link.update::<MemberFacts, _>(&key, LOG_LIMIT, |row, writes| {
+    link.update::<MemberFacts, _>(&key, LOG_TIMEOUT, |row, writes| {
         *row = Some(facts.clone());
         writes.extend_from_slice(&former);
         Ok(())
@@ -204,7 +205,7 @@ async fn remove_predecessor(
     }
 
     tracing::warn!(name = facts.name, old = %old.peer, "a new member replaces the silent one with its node.name");
-    link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_LIMIT)
+    link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_TIMEOUT)
         .await?;
     manage::remove(link, old.node).await
 }

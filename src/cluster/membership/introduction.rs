@@ -19,7 +19,7 @@ const MAX_ASKED: usize = 32;
 /// Those that others have asked for: one other member, and all.
 pub(crate) const MAX_MET: (usize, usize) = (2, 128);
 /// Time limit of a master's call to a member; the call to the master has twice as long.
-const CALL_LIMIT: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped after a second.
 const DIRECT: Duration = Duration::from_millis(2_500);
 /// The workers that one round of [`widen`] connects to.
@@ -46,10 +46,10 @@ pub async fn widen(link: Arc<Link>) {
     loop {
         peers.more_wanted().await;
         let Ok(RpcResponse::Status(status)) = link
-            .call_any_master(RpcRequest::Status, 2 * CALL_LIMIT)
+            .call_any_master(RpcRequest::Status, 2 * CALL_TIMEOUT)
             .await
         else {
-            tokio::time::sleep(CALL_LIMIT).await;
+            tokio::time::sleep(CALL_TIMEOUT).await;
             continue;
         };
         let pause = WIDEN_PAUSE
@@ -88,7 +88,7 @@ async fn ask(link: &Link, peer: PeerId) {
                 peer,
                 addrs: link.own_addrs(),
             };
-            match link.call(master, request, 2 * CALL_LIMIT).await? {
+            match link.call(master, request, 2 * CALL_TIMEOUT).await? {
                 RpcResponse::Introduced { addrs, .. } => {
                     connect(link, master, peer, addrs, true).await
                 }
@@ -139,7 +139,7 @@ pub(crate) async fn introduce(
             peer: from.peer,
             addrs: peers.addresses_for(&peer, &from.peer, &addrs)?,
         };
-        let response = link.call_member(peer, request, CALL_LIMIT).await.ok()?;
+        let response = link.call_member(peer, request, CALL_TIMEOUT).await.ok()?;
         let RpcResponse::Introduced {
             certificate,
             mut addrs,

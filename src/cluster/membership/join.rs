@@ -20,15 +20,15 @@ use crate::net::{Net, NetError};
 /// Time limit of a join, so that a process that has to stop after it still ends within ten seconds.
 pub const JOIN_LIMIT: Duration = Duration::from_millis(6_500);
 /// Time limit for dialling one address.
-const DIAL_LIMIT: Duration = Duration::from_secs(3);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the response of one member.
-const ADMIT_LIMIT: Duration = Duration::from_secs(5);
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most members that a join contacts.
 const MAX_TRIES: usize = 16;
 /// The pause before an interrupted join is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Time limit of the search for other masters during that pause.
-const SEARCH_LIMIT: Duration = Duration::from_secs(1);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a join.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Joining<'_> {
             if !self.interrupted {
                 return Err(self.failure());
             }
-            let search = discovery::find(self.net, &self.token.cluster, SEARCH_LIMIT);
+            let search = discovery::find(self.net, &self.token.cluster, SEARCH_TIMEOUT);
             (found, ()) = tokio::join!(search, tokio::time::sleep(RETRY_PAUSE));
         }
     }
@@ -113,7 +113,7 @@ impl Joining<'_> {
         let mut masters: Vec<MasterInfo> = Vec::new();
         let dial = async |addr: Multiaddr| {
             (
-                tokio::time::timeout(DIAL_LIMIT, net.peers().connect(addr.clone())).await,
+                tokio::time::timeout(DIAL_TIMEOUT, net.peers().connect(addr.clone())).await,
                 addr,
             )
         };
@@ -130,7 +130,7 @@ impl Joining<'_> {
                     },
                 ),
                 Ok(Err(e)) => self.note(format!("{addr}: {e}")),
-                Err(_) => self.note(format!("{addr}: no answer within {DIAL_LIMIT:?}")),
+                Err(_) => self.note(format!("{addr}: no answer within {DIAL_TIMEOUT:?}")),
             }
             while let Some(at) = masters.iter().position(|m| !asked.contains(&m.peer)) {
                 let MasterInfo { peer, addrs } = masters.swap_remove(at);
@@ -145,7 +145,7 @@ impl Joining<'_> {
                     check_clock(net, clock, peer, token, self.request.role).await?;
                     ask(net, clock, peer, token, &self.request).await
                 };
-                match tokio::time::timeout(ADMIT_LIMIT, asked).await {
+                match tokio::time::timeout(ADMIT_TIMEOUT, asked).await {
                     Ok(Ok(Attempt::Joined(joined))) => return Ok(Some(*joined)),
                     Ok(Ok(Attempt::Redirected(more))) => masters.extend(more),
                     Ok(Err(e)) if final_refusal(&e) => return Err(e),
@@ -154,7 +154,7 @@ impl Joining<'_> {
                             && !matches!(e, ClusterError::JoinFailed { .. });
                         self.note(format!("{peer}: {e}"));
                     }
-                    Err(_) => self.note(format!("{peer}: no answer within {ADMIT_LIMIT:?}")),
+                    Err(_) => self.note(format!("{peer}: no answer within {ADMIT_TIMEOUT:?}")),
                 }
             }
         }

@@ -10,7 +10,7 @@ use crate::cluster::raft::State;
 use crate::cluster::state::{StateError, admission::RemovedLeechers};
 
 /// Time limit for the leader's confirmation of a removal.
-const CONFIRM_LIMIT: Duration = Duration::from_secs(3);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn set_removed(
     link: &Arc<Link>,
@@ -43,7 +43,7 @@ pub(crate) async fn is_removed(
     }
     // It may have joined again at a master that is ahead of this one, and would give up its membership if it were refused.
     Ok(
-        Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_LIMIT))
+        Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_TIMEOUT))
             .await?
             .is_some(),
     )

@@ -8,25 +8,25 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::base::{HasKind, Kind, NodeId, PeerId, Role, time};
-use crate::cluster::link::{LOG_LIMIT, Link, Master, RpcRequest, RpcResponse, unexpected};
+use crate::cluster::link::{LOG_TIMEOUT, Link, Master, RpcRequest, RpcResponse, unexpected};
 use crate::cluster::local::member_file::NextRole;
 use crate::cluster::model::{ClusterError, Member, MemberState, Token, refused, storage};
 use crate::cluster::raft::RaftStatus;
 use crate::cluster::state::Command;
 
 /// Time limit for the leader to have a member's report of its copies, or to log that it is lost.
-const REPORT_LIMIT: Duration =
+const REPORT_TIMEOUT: Duration =
     Duration::from_millis(crate::cluster::membership::detector::LOST_MS + 4_000);
 /// Time limit for another master to take over the leadership or the only vote.
-pub(crate) const HAND_OVER_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the other masters to take the vote of a removed one.
-const VOTE_LIMIT: Duration = Duration::from_secs(10);
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for a node to be a member again in its new role.
-pub(crate) const SWITCH_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between attempts to switch, while no master can be reached.
 pub(crate) const SWITCH_PAUSE: Duration = Duration::from_secs(1);
 /// Time limit for the response of a peer that may be no member.
-const PROBE_LIMIT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between calls during an election, or to a member that is starting.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
@@ -37,7 +37,7 @@ pub(crate) async fn find(
     name: &str,
 ) -> Result<Member, ClusterError> {
     // Another master may have admitted it just now, or given it another role and number.
-    link.catch_up(LOG_LIMIT).await?;
+    link.catch_up(LOG_TIMEOUT).await?;
     let peer = match super::facts::resolve(link, name).await {
         Err(error) if error.kind() == Kind::NotFound => None,
         peer => Some(peer?),
@@ -52,14 +52,14 @@ pub(crate) async fn find(
 pub(crate) fn no_hand_over(what: &str) -> ClusterError {
     ClusterError::Timeout {
         what: format!("that another master begins to {what}"),
-        limit: HAND_OVER_LIMIT,
+        limit: HAND_OVER_TIMEOUT,
     }
 }
 
 pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
     ClusterError::Timeout {
         what: format!("the admission of {peer} as {role}"),
-        limit: SWITCH_LIMIT,
+        limit: SWITCH_TIMEOUT,
     }
 }
 
@@ -80,7 +80,7 @@ pub(crate) async fn ask_to_switch(
                 role,
                 token: Box::new(token),
             },
-            HAND_OVER_LIMIT,
+            HAND_OVER_TIMEOUT,
         )
         .await?
     {
@@ -116,7 +116,7 @@ pub(crate) async fn ask_to_switch(
             }
         }
     };
-    tokio::time::timeout(SWITCH_LIMIT, admitted)
+    tokio::time::timeout(SWITCH_TIMEOUT, admitted)
         .await
         .map_err(|_| no_switch(peer, role))?
 }
@@ -134,7 +134,7 @@ impl Link {
 
     /// The response of `peer` to a call, if it serves a membership of this cluster.
     pub(crate) async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
-        self.call_member(peer, RpcRequest::Status, PROBE_LIMIT)
+        self.call_member(peer, RpcRequest::Status, PROBE_TIMEOUT)
             .await
             .ok()
     }
@@ -153,12 +153,12 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
     let left = match (link.role, link.node) {
         // Its certificate would open the content until it expires.
         (Role::Leecher, _) if link.net.filter().is_private() => link
-            .call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT)
+            .call_any_master(RpcRequest::Leave, HAND_OVER_TIMEOUT)
             .await
             .map(drop),
         (Role::Leecher, _) | (_, None) => return Ok(()),
         (Role::Worker, _) => link
-            .call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT)
+            .call_any_master(RpcRequest::Leave, HAND_OVER_TIMEOUT)
             .await
             .map(drop),
         (Role::Master, Some(node)) => remove(link, node).await,
@@ -187,7 +187,7 @@ pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), Cluster
     {
         hand_over(link, side, node).await?;
     }
-    link.propose_one(Command::Remove { node }, LOG_LIMIT)
+    link.propose_one(Command::Remove { node }, LOG_TIMEOUT)
         .await
         .map(drop)
 }
@@ -200,14 +200,14 @@ pub(crate) async fn check_copies_elsewhere(
     let began = time::now();
     loop {
         match link
-            .call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT)
+            .call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_TIMEOUT)
             .await
         {
             // Leaders of builds without copies cannot read the call.
             Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => {
                 return Ok(());
             }
-            Err(error) if error.kind() == Kind::Offline && began.elapsed() < REPORT_LIMIT => {
+            Err(error) if error.kind() == Kind::Offline && began.elapsed() < REPORT_TIMEOUT => {
                 tokio::time::sleep(LEADER_PAUSE).await
             }
             answer => return answer.map(drop),
@@ -248,7 +248,7 @@ pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
         votes && status.voters.len() > 1 && status.stopped.is_none()
     };
     if tokio::time::timeout(
-        VOTE_LIMIT,
+        VOTE_TIMEOUT,
         status.wait_for(|status| !others_need_it(status)),
     )
     .await
@@ -269,7 +269,7 @@ pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), C
             .all(|(master, _)| *master != node)
     };
     if matches!(
-        tokio::time::timeout(VOTE_LIMIT, status.wait_for(is_gone)).await,
+        tokio::time::timeout(VOTE_TIMEOUT, status.wait_for(is_gone)).await,
         Ok(Ok(_))
     ) {
         return Ok(());
@@ -290,15 +290,16 @@ async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), 
         .iter()
         .all(|(voter, _)| *voter == node)
     {
-        link.propose_one(Command::Drain { node }, LOG_LIMIT).await?;
+        link.propose_one(Command::Drain { node }, LOG_TIMEOUT)
+            .await?;
         let replaced = status.wait_for(|s| {
             s.voters.iter().all(|(voter, _)| *voter != node) && s.leader != Some(node)
         });
-        if tokio::time::timeout(HAND_OVER_LIMIT, replaced)
+        if tokio::time::timeout(HAND_OVER_TIMEOUT, replaced)
             .await
             .is_err()
         {
-            link.propose_one(Command::Undrain { node }, LOG_LIMIT)
+            link.propose_one(Command::Undrain { node }, LOG_TIMEOUT)
                 .await?;
             return Err(no_hand_over("vote"));
         }
@@ -328,7 +329,7 @@ pub(crate) async fn transfer_leader(
             .call(
                 leader.peer,
                 RpcRequest::TransferLeader { to },
-                HAND_OVER_LIMIT,
+                HAND_OVER_TIMEOUT,
             )
             .await?
         {

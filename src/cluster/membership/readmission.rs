@@ -8,7 +8,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use super::admission::refuse_removed;
 use crate::base::{Kind, PeerId, random};
 use crate::cluster::link::{
-    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse,
+    LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse,
     member_messages::{MembersRequest, Readmission},
 };
 use crate::cluster::model::{Certificate, ClusterError, Member, Token, storage};
@@ -55,7 +55,7 @@ pub(crate) async fn withdraw(
         writes: vec![Evictions::write(&key, None)],
         now_ms: link.clock.now_ms(),
     };
-    link.propose_one(command, LOG_LIMIT).await?;
+    link.propose_one(command, LOG_TIMEOUT).await?;
     state.member(eviction.node).map_err(storage)
 }
 

@@ -15,7 +15,7 @@ use crate::cluster::model::{MasterInfo, Member, MemberState};
 use crate::cluster::raft::{ProposeError, RaftGroup, RaftPeer};
 
 /// Timeout of a membership change.
-const CHANGE_LIMIT: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why `member` should lose its vote. A master that answers the leader is not lost, even if the log still says so.
 fn vote_loss(member: &Member, live: bool, now_ms: u64) -> Option<VoteLoss> {
@@ -34,7 +34,7 @@ impl Members {
         loop {
             self.raft.next_turn(TICK).await;
             let changed =
-                tokio::time::timeout(CHANGE_LIMIT, self.update_membership(&mut caught_up)).await;
+                tokio::time::timeout(CHANGE_TIMEOUT, self.update_membership(&mut caught_up)).await;
             if let Err(e) = changed.unwrap_or(Err(ProposeError::Timeout)) {
                 tracing::debug!("the Raft membership was not changed: {e}");
             }

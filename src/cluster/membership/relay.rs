@@ -35,7 +35,7 @@ const QUEUE: usize = 64;
 /// Relayed streams of one member and of all; a connection has two.
 const MAX_STREAMS: (usize, usize) = (64, 1_024);
 /// Time limit for the [`Opening`], and again for the other member's stream.
-const OPENING_LIMIT: Duration = Duration::from_secs(8);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(8);
 /// A connection ends when it carries fewer bytes in this time. Pings and gossip would keep it open for ever.
 const IDLE: (usize, Duration) = (256 * 1024, Duration::from_secs(120));
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -75,7 +75,7 @@ pub(crate) async fn connect(
         .await?;
         rpc::read_answer(&mut stream, master).await.map(|_| stream)
     };
-    let limit = 2 * OPENING_LIMIT;
+    let limit = 2 * OPENING_TIMEOUT;
     let late = |_| ClusterError::Timeout {
         what: format!("the relay of {master}"),
         limit,
@@ -135,9 +135,9 @@ impl Relay {
     ) -> Result<(End, Permit), ClusterError> {
         let late = |_| ClusterError::Timeout {
             what: format!("a call of {from}"),
-            limit: OPENING_LIMIT,
+            limit: OPENING_TIMEOUT,
         };
-        let opening = timeout(OPENING_LIMIT, frame::read(stream, MAX_OPENING_BYTES))
+        let opening = timeout(OPENING_TIMEOUT, frame::read(stream, MAX_OPENING_BYTES))
             .await
             .map_err(late)??;
         let Opening {
@@ -182,10 +182,10 @@ impl Relay {
             }
             waiting.insert(end, handover);
         }
-        let Ok(Ok((mut second, _permit))) = timeout(OPENING_LIMIT, second).await else {
+        let Ok(Ok((mut second, _permit))) = timeout(OPENING_TIMEOUT, second).await else {
             return Err(ClusterError::Timeout {
                 what: format!("a stream of {peer}"),
-                limit: OPENING_LIMIT,
+                limit: OPENING_TIMEOUT,
             });
         };
         for stream in [&mut first, &mut second] {

@@ -16,7 +16,7 @@ use crate::cluster::state::admission::Tokens;
 pub use crate::cluster::state::admission::TokenRecord;
 
 /// Time limit for writing and reading the record of a token, which works without one too.
-const RECORD_LIMIT: Duration = Duration::from_secs(2);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader, as its own state may be old.
 pub(super) async fn is_revoked(
@@ -25,7 +25,7 @@ pub(super) async fn is_revoked(
     id: &[u8; 16],
     role: Role,
 ) -> Result<bool, ClusterError> {
-    let record = match link.row::<Tokens>(&HEX.encode(id), RECORD_LIMIT).await {
+    let record = match link.row::<Tokens>(&HEX.encode(id), RECORD_TIMEOUT).await {
         Ok(record) => record,
         // The node tries again. Only leechers can join without a leader.
         Err(error) if error.kind() == Kind::Offline && role != Role::Leecher => return Err(error),
@@ -58,7 +58,7 @@ fn new_record(
 
 /// Records a new token.
 pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterError> {
-    link.update::<Tokens, _>(&HEX.encode(&token.id), RECORD_LIMIT, |row, _| {
+    link.update::<Tokens, _>(&HEX.encode(&token.id), RECORD_TIMEOUT, |row, _| {
         // It may have been revoked meanwhile.
         *row = row.take().or(new_record(link, token));
         Ok(())
@@ -69,7 +69,7 @@ pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterErro
 /// Repeats [`record`] until it succeeds or the token expires.
 pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
     while link.clock.now_ms() < token.expires_ms && record(&link, &token).await.is_err() {
-        tokio::time::sleep(RECORD_LIMIT).await;
+        tokio::time::sleep(RECORD_TIMEOUT).await;
     }
 }
 

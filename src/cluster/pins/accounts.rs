@@ -3,7 +3,7 @@
 
 use super::{PinTracker, server::check_role};
 use crate::base::{Kind, PeerId};
-use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::link::LOG_TIMEOUT;
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::state::{ROWS_LEVEL, rows::Table};
 
@@ -41,7 +41,7 @@ pub(super) async fn set(
     tracker.require_level(ROWS_LEVEL).await?;
     let updating = tracker
         .link
-        .update::<Accounts, _>(name, LOG_LIMIT, |holder, _| {
+        .update::<Accounts, _>(name, LOG_TIMEOUT, |holder, _| {
             let other = holder.filter(|peer| *peer != from.peer && state.is_member(peer));
             *holder = other.or(wanted);
             Ok(other)

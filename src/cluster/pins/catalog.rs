@@ -9,7 +9,7 @@ use super::{
 };
 use crate::base::{Kind, Role, spawn_blocking};
 use crate::cluster::link::{
-    LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    LOG_TIMEOUT, Response, RpcRequest, RpcResponse,
     catalog_messages::{CatalogRequest, CatalogResponse, Site},
 };
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
@@ -115,7 +115,7 @@ impl PinTracker {
             .propose_as(
                 id_within_limit(self, id, adds)?,
                 Command::Catalog(Box::new(change)),
-                LOG_LIMIT,
+                LOG_TIMEOUT,
             )
             .await?;
         Ok(CatalogResponse::Done)
@@ -160,7 +160,7 @@ impl PinTracker {
         for pin in updated {
             let response = Box::pin(
                 self.link
-                    .wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_LIMIT),
+                    .wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_TIMEOUT),
             )
             .await?;
             if matches!(response, RpcResponse::PinStatus(Some(status)) if status.can_replace()) {
@@ -174,7 +174,7 @@ impl PinTracker {
                     progress,
                 };
                 self.link
-                    .propose_one(Command::Catalog(Box::new(settle)), LOG_LIMIT)
+                    .propose_one(Command::Catalog(Box::new(settle)), LOG_TIMEOUT)
                     .await?;
             }
         }
@@ -205,7 +205,10 @@ impl PinTracker {
             };
             if !roots.is_empty() {
                 self.link
-                    .propose_one(Command::Catalog(Box::new(Change::Derive(roots))), LOG_LIMIT)
+                    .propose_one(
+                        Command::Catalog(Box::new(Change::Derive(roots))),
+                        LOG_TIMEOUT,
+                    )
                     .await?;
             }
             tokio::task::yield_now().await;
@@ -225,13 +228,13 @@ impl PinTracker {
                 .ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?,
         );
         self.require_level(ROWS_LEVEL).await?;
-        let known = self.link.row::<Sites>(&key, LOG_LIMIT).await?;
+        let known = self.link.row::<Sites>(&key, LOG_TIMEOUT).await?;
         if !known.is_some_and(|known| known.is_close_to(&site)) {
             let command = Command::Write {
                 writes: vec![Sites::write(&key, Some(&site))],
                 now_ms: self.raft.now_ms(),
             };
-            self.link.propose_one(command, LOG_LIMIT).await?;
+            self.link.propose_one(command, LOG_TIMEOUT).await?;
         }
         Ok(CatalogResponse::Done)
     }

@@ -35,9 +35,9 @@ const MAX_REST: Duration = Duration::from_secs(2);
 /// How long a call waits at the leader for a change of the groups.
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit of a call beyond its wait.
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
-const PAGE_LIMIT: Duration = Duration::from_secs(10);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most groups that are read at once. It begins with one and doubles while the reading takes less than [`QUICK`]:
 /// far from the leader the round trips of 256 groups take a minute, but on a slow link a page needs all the bandwidth.
 const MAX_READS: usize = 32;
@@ -307,7 +307,11 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
             report: Box::new(report),
             wait_ms: WAIT.as_millis() as u32,
         };
-        match member.link.call_leader(request, WAIT + CALL_LIMIT).await? {
+        match member
+            .link
+            .call_leader(request, WAIT + CALL_TIMEOUT)
+            .await?
+        {
             RpcResponse::Replicas(held) => Ok(held),
             _ => Err(unexpected(member.link.peer)),
         }
@@ -489,7 +493,7 @@ async fn read_pins(
             since,
             after,
         };
-        let RpcResponse::Pins(page) = member.link.call_leader(request, PAGE_LIMIT).await? else {
+        let RpcResponse::Pins(page) = member.link.call_leader(request, PAGE_TIMEOUT).await? else {
             return Err(unexpected(member.link.peer));
         };
         if page.applied < version {

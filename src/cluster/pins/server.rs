@@ -10,7 +10,7 @@ use super::{
 };
 use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
-    LOG_LIMIT, Response, RpcResponse,
+    LOG_TIMEOUT, Response, RpcResponse,
     pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport},
     rpc, unexpected,
 };
@@ -83,8 +83,11 @@ pub async fn change_pins(
     };
     // Once that entry is applied here, this master knows every pin that was acknowledged before.
     let mut status = tracker.raft.watch();
-    let applied =
-        tokio::time::timeout(LOG_LIMIT, status.wait_for(|status| status.applied >= index)).await;
+    let applied = tokio::time::timeout(
+        LOG_TIMEOUT,
+        status.wait_for(|status| status.applied >= index),
+    )
+    .await;
     let behind = ClusterError::Busy {
         what: "a master that has yet to catch up with the log",
     };
@@ -175,7 +178,7 @@ async fn log(
     );
     tracker
         .link
-        .propose_as(id, Command::PinBatch { changes }, LOG_LIMIT)
+        .propose_as(id, Command::PinBatch { changes }, LOG_TIMEOUT)
         .await
 }
 

@@ -22,7 +22,7 @@ pub const RESUMABLE_SNAPSHOT_PROTOCOL: &str = "/ipfs-kit/raft-snapshot/1.1.0";
 /// Inbound streams that may wait to be served, for each protocol.
 const INBOUND_BOUND: usize = 64;
 /// Time within which a machine has to refuse a connection.
-const REFUSAL_LIMIT: Duration = Duration::from_millis(200);
+const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A duplex byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -162,7 +162,7 @@ impl Link for NetLink {
         let peers = self.peers.clone();
         Box::pin(async move {
             peers.add_address(master.peer, master.addrs);
-            peers.refuses(&master.peer, REFUSAL_LIMIT).await
+            peers.refuses(&master.peer, REFUSAL_TIMEOUT).await
         })
     }
 

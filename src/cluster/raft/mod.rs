@@ -80,11 +80,11 @@ type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 pub type State = StateReader<KvTables>;
 
 /// Time limit for a membership change or a snapshot.
-const CHANGE_LIMIT: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which a snapshot is triggered again.
 const SNAPSHOT_RETRY: Duration = Duration::from_millis(250);
 /// Time limit for a read barrier.
-const READ_LIMIT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The handle of this node's Raft instance. Cheap to clone; clones share the instance.
 #[derive(Clone)]
@@ -156,7 +156,7 @@ impl Raft {
     /// Linearizable read: returns when all entries committed before the call are applied here. On the leader only.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         match timeout(
-            READ_LIMIT,
+            READ_TIMEOUT,
             self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex),
         )
         .await
@@ -325,7 +325,7 @@ impl Raft {
         condition: Option<Precondition<TypeConfig>>,
     ) -> Result<(), ProposeError> {
         match timeout(
-            CHANGE_LIMIT,
+            CHANGE_TIMEOUT,
             self.inner
                 .raft
                 .change_membership_if(change, retain, condition),
@@ -347,7 +347,7 @@ impl Raft {
     /// Waits until no change of the voters is in progress, or this node does not lead. Until its end the new voters need
     /// the former ones.
     pub(crate) async fn settled(&self) -> Result<(), ProposeError> {
-        let wait = self.inner.raft.wait(Some(CHANGE_LIMIT));
+        let wait = self.inner.raft.wait(Some(CHANGE_TIMEOUT));
         let settled = wait.metrics(
             |m| status::settled(m) || !m.state.is_leader(),
             "no change of the voters",
@@ -380,7 +380,7 @@ impl Raft {
                 }
             }
         };
-        timeout(CHANGE_LIMIT, built)
+        timeout(CHANGE_TIMEOUT, built)
             .await
             .map_err(|_| ProposeError::Timeout)??;
         let upto = self
@@ -394,7 +394,7 @@ impl Raft {
                 .purge_log(upto)
                 .await
                 .map_err(stopped)?;
-            self.wait(CHANGE_LIMIT, |s| s.purged >= upto).await?;
+            self.wait(CHANGE_TIMEOUT, |s| s.purged >= upto).await?;
         }
         Ok(())
     }

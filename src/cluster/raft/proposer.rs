@@ -54,9 +54,9 @@ const BEHIND: Duration = Duration::from_millis(5);
 /// The most bytes of requests in one entry; the rest of the limit is for its encoding.
 const CLOSE_BYTES: usize = MAX_ENTRY_BYTES / 2;
 /// Time limit of a proposal.
-const PROPOSE_LIMIT: Duration = Duration::from_secs(10);
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for openraft to publish why it has stopped.
-const REASON_LIMIT: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 type ProposeResult = Result<Vec<Reply>, ProposeError>;
 
@@ -144,7 +144,7 @@ impl Proposer {
                     ProposeError::Stopped("the node is stopping".into())
                 }
             })?;
-        match timeout(PROPOSE_LIMIT, reply).await {
+        match timeout(PROPOSE_TIMEOUT, reply).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
             Err(_) => Err(ProposeError::Timeout),
@@ -259,7 +259,7 @@ async fn why_stopped(raft: &OpenRaft) -> String {
             }
         }
     };
-    timeout(REASON_LIMIT, saying)
+    timeout(REASON_TIMEOUT, saying)
         .await
         .unwrap_or_else(|_| "the entry was dropped".into())
 }

@@ -33,7 +33,7 @@ const MAX_STREAMS: usize = 256;
 /// Snapshot streams served at once: a broken one and its successor.
 const MAX_SNAPSHOTS: usize = 2;
 /// Time limit for the first frame, and for the next message of a snapshot.
-pub(crate) const READ_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves Raft's protocols on one node.
 #[derive(Clone)]
@@ -119,7 +119,7 @@ impl RaftServer {
     ) -> Result<(), String> {
         let InboundStream { peer, stream } = stream;
         let (mut reader, mut writer) = stream.split();
-        let hello: Option<Hello> = timeout(READ_LIMIT, frame::read(&mut reader, MAX_HELLO_BYTES))
+        let hello: Option<Hello> = timeout(READ_TIMEOUT, frame::read(&mut reader, MAX_HELLO_BYTES))
             .await
             .map_err(text)?
             .map_err(text)?;
@@ -128,7 +128,11 @@ impl RaftServer {
             tracing::warn!(%peer, why, "refused a raft stream");
             answer(&mut writer, &RaftResponse::Refused(why)).await?;
             // Read the data in transit, because a reset could lose the refusal.
-            let _ = timeout(READ_LIMIT, frame::read_bytes(&mut reader, MAX_FRAME_BYTES)).await;
+            let _ = timeout(
+                READ_TIMEOUT,
+                frame::read_bytes(&mut reader, MAX_FRAME_BYTES),
+            )
+            .await;
             return writer.close().await.map_err(text);
         }
         let Ok(_served) = served.try_acquire_owned() else {
@@ -231,7 +235,7 @@ pub(crate) async fn read_message<T: serde::de::DeserializeOwned>(
     reader: &mut ReadHalf<BoxDuplex>,
     limit: usize,
 ) -> Result<T, String> {
-    let frame = timeout(READ_LIMIT, frame::read(reader, limit))
+    let frame = timeout(READ_TIMEOUT, frame::read(reader, limit))
         .await
         .map_err(text)?
         .map_err(text)?;

@@ -30,7 +30,7 @@ const EVENTS: usize = 4_096;
 /// The name of the log and of the state in the repository.
 const NAME: &str = "cluster";
 /// Time limit for the tasks of an ended membership to close its log.
-const CLOSE_LIMIT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_PAUSE: Duration = Duration::from_millis(20);
 
 fn store(e: StoreError) -> ClusterError {
@@ -127,8 +127,8 @@ pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
             tokio::time::sleep(CLOSE_PAUSE).await;
         }
     };
-    if tokio::time::timeout(CLOSE_LIMIT, closed).await.is_err() {
-        let limit = CLOSE_LIMIT;
+    if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
+        let limit = CLOSE_TIMEOUT;
         return Err(ClusterError::Timeout {
             what: "the end of the earlier membership's log".into(),
             limit,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     link::{
-        LOG_LIMIT, Link, Response, RpcResponse,
+        LOG_TIMEOUT, Link, Response, RpcResponse,
         registry_messages::{RegistryPage, RegistryRequest},
     },
     model::{Certificate, ClusterError, refused, storage},
@@ -31,7 +31,7 @@ pub async fn answer(
             "a leecher only reads datasets and models",
         )),
         RegistryRequest::Append(append) => {
-            link.propose_as(append.id, Command::Registry(append), LOG_LIMIT)
+            link.propose_as(append.id, Command::Registry(append), LOG_TIMEOUT)
                 .await?;
             Ok(RpcResponse::Done)
         }

@@ -6,7 +6,7 @@ use super::Services;
 use crate::base::{HasKind, Kind, PeerId, Role};
 use crate::cluster::health::{Monitor, status::status};
 use crate::cluster::link::{
-    Handler, LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    Handler, LOG_TIMEOUT, Response, RpcRequest, RpcResponse,
     member_messages::MembersRequest,
     pin_messages::{CopiesRequest, CopiesResponse},
     registry_messages::RegistryRequest,
@@ -215,7 +215,7 @@ impl Services {
                     ..
                 }
         ) {
-            link.catch_up(LOG_LIMIT).await?;
+            link.catch_up(LOG_TIMEOUT).await?;
         }
         if matches!(
             request,

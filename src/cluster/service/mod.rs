@@ -38,7 +38,7 @@ use super::{
 use crate::base::{HasKind, Role, Tasks, alongside, random};
 
 /// Time limit for the founder's first proposal.
-const FOUND_LIMIT: Duration = Duration::from_secs(10);
+const FOUND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The features of one membership. Only this module and the public handle see them all.
 pub struct Services {
@@ -380,7 +380,7 @@ async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
             cluster: link.cluster,
             founder,
         },
-        FOUND_LIMIT,
+        FOUND_TIMEOUT,
     )
     .await?;
     adopt_founders(link, side.raft.state()).await

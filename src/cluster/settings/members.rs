@@ -17,7 +17,7 @@ pub use crate::cluster::local::member_values::MemberValues;
 /// How long the leader's answer may wait for a change, in milliseconds.
 const WAIT_MS: u32 = 20_000;
 /// The part of a call's limit beyond that.
-const CALL_LIMIT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leecher asks; there may be thousands.
 const LEECHER_PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a response without a change, which comes at once while the leader changes.
@@ -90,7 +90,10 @@ pub async fn follow(feed: Arc<ValueFeed>) {
         let request = RpcRequest::MemberValues { known, wait_ms };
         let asked = feed
             .link
-            .call_leader(request, Duration::from_millis(wait_ms.into()) + CALL_LIMIT)
+            .call_leader(
+                request,
+                Duration::from_millis(wait_ms.into()) + CALL_TIMEOUT,
+            )
             .await;
         let pause = match asked {
             Ok(RpcResponse::MemberValues(values)) => {

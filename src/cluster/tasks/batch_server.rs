@@ -8,7 +8,7 @@ use tokio::time::timeout_at;
 use super::{TaskServer, leader::LeaderMsg, server::check_own, signals::Subscription};
 use crate::base::time;
 use crate::cluster::link::{
-    LOG_LIMIT, Response, RpcResponse,
+    LOG_TIMEOUT, Response, RpcResponse,
     batch_messages::{BatchRequest, BatchResponse, TaskAnswer},
     server::MAX_WAIT_MS,
 };
@@ -138,7 +138,7 @@ async fn accept(server: &TaskServer, leads: bool, task: TaskId, spec: &TaskSpec)
                 task,
                 spec: spec.clone(),
             },
-            LOG_LIMIT,
+            LOG_TIMEOUT,
         ))
         .await?
     };

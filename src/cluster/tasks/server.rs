@@ -7,7 +7,7 @@ use tokio::sync::broadcast::error::RecvError;
 use super::{TaskServer, inquiry, leader::LeaderMsg};
 use crate::base::{Kind, Role, cbor, time};
 use crate::cluster::link::{
-    LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    LOG_TIMEOUT, Response, RpcRequest, RpcResponse,
     server::status_limit,
     unexpected,
     worker_messages::{WorkerRequest, WorkerResponse},
@@ -20,11 +20,11 @@ use crate::cluster::model::{
 use crate::cluster::state::{Command, Event, Reply};
 
 /// How long a read waits for the leader to confirm that a task does not exist. Callers try another master after 3 s.
-const LEADER_LIMIT: Duration = Duration::from_millis(2_500);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The same for the output of an attempt, from its worker.
-const WORKER_LIMIT: Duration = LEADER_LIMIT;
+const WORKER_TIMEOUT: Duration = LEADER_TIMEOUT;
 /// How long a worker has to say whether it has fetched an input.
-const INPUT_LIMIT: Duration = Duration::from_secs(1);
+const INPUT_TIMEOUT: Duration = Duration::from_secs(1);
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
@@ -50,7 +50,7 @@ pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec)
                 task,
                 spec: signed.spec,
             },
-            LOG_LIMIT,
+            LOG_TIMEOUT,
         )
         .await?
     {
@@ -100,7 +100,7 @@ pub async fn run(
     let mut end = server.task_ends.subscribe(task);
     let reply = server
         .link
-        .propose_one(Command::Submit { task, spec }, LOG_LIMIT)
+        .propose_one(Command::Submit { task, spec }, LOG_TIMEOUT)
         .await?;
     let waiting = async {
         if matches!(
@@ -159,7 +159,7 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
             tokio::time::sleep(LEADER_PAUSE).await;
         }
     };
-    match tokio::time::timeout(LEADER_LIMIT, sure).await {
+    match tokio::time::timeout(LEADER_TIMEOUT, sure).await {
         Ok(record) => record,
         // A stale record is better than none, but a missing one proves nothing.
         Err(_) => match own()? {
@@ -180,7 +180,7 @@ pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
             .await
         {
             let runs = waits.is_some()
-                && tokio::time::timeout(INPUT_LIMIT, has_input(server, task)).await == Ok(true);
+                && tokio::time::timeout(INPUT_TIMEOUT, has_input(server, task)).await == Ok(true);
             return Ok(RpcResponse::Waits(waits.filter(|_| !runs)));
         }
     } else if let Some(leader) = raft
@@ -346,7 +346,7 @@ pub async fn cancel(server: &TaskServer, from: &Certificate, task: TaskId) -> Re
     }
     match server
         .link
-        .propose_one(Command::Cancel { task }, LOG_LIMIT)
+        .propose_one(Command::Cancel { task }, LOG_TIMEOUT)
         .await?
     {
         Reply::Completed {
@@ -431,7 +431,7 @@ pub async fn output(
         };
         match server
             .link
-            .call_member(worker, request, WORKER_LIMIT + wait)
+            .call_member(worker, request, WORKER_TIMEOUT + wait)
             .await
         {
             Ok(read) => read,

@@ -31,7 +31,7 @@ const NO_ROOM: Backoff = Backoff {
     max: Duration::from_secs(1),
 };
 /// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
-const WAITS_LIMIT: Duration = Duration::from_millis(1_500);
+const WAITS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a master may hold one request for an outcome.
 const OUTCOME_WAIT_MS: u32 = 5_000;
 
@@ -141,7 +141,7 @@ pub(in crate::cluster) async fn until_accepted(
     };
     let timing_out = async {
         let deadline = tokio::time::sleep(limit);
-        let asking = WAITS_LIMIT.min(limit / 2);
+        let asking = WAITS_TIMEOUT.min(limit / 2);
         tokio::time::sleep(limit - asking).await;
         let inquiry = async {
             let _permit = author.inquiries.acquire().await;
@@ -390,7 +390,7 @@ async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Respons
 /// Why a task is pending, as the leader explains it; `None` if nothing blocks the task or no leader answers.
 pub async fn waits(link: &Arc<Link>, task: TaskId) -> Option<String> {
     match link
-        .call_any_master(RpcRequest::Waits(task), WAITS_LIMIT)
+        .call_any_master(RpcRequest::Waits(task), WAITS_TIMEOUT)
         .await
     {
         Ok(RpcResponse::Waits(waits)) => waits,

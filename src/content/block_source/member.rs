@@ -46,7 +46,7 @@ pub(in crate::content) struct MemberState {
     lineage: Arc<Lineage>,
     purpose: Purpose,
     /// Once a block has passed through, all do: the source's root would not lead to them.
-    is_passing: AtomicBool,
+    is_transient: AtomicBool,
     has_fetched: AtomicBool,
     /// One for each part, so that holders are not asked for the blocks of other parts.
     sessions: Mutex<Option<LruCache<Cid, Session>>>,
@@ -66,7 +66,7 @@ impl MemberState {
             routing: routing.clone(),
             lineage: lineage.clone(),
             purpose,
-            is_passing: AtomicBool::new(purpose == Purpose::Job),
+            is_transient: AtomicBool::new(purpose == Purpose::Job),
             has_fetched: AtomicBool::new(false),
             sessions: Mutex::default(),
         }))
@@ -79,12 +79,12 @@ impl MemberState {
 
 impl BlockSource {
     /// Whether fetched blocks are known to pass through.
-    pub(super) fn is_passing(&self) -> bool {
+    pub(super) fn is_transient(&self) -> bool {
         self.may_pass()
             && self
                 .member
                 .as_ref()
-                .is_some_and(|member| member.is_passing.load(Relaxed))
+                .is_some_and(|member| member.is_transient.load(Relaxed))
     }
 
     /// A disk cache takes the place of the memory.
@@ -108,14 +108,14 @@ impl BlockSource {
 
         // Only the first block itself can tell that it is the root of a large pin.
         let is_first = !member.has_fetched.load(Relaxed) && matches!(place, Ok(None));
-        if is_first && *cid != self.root && self.may_pass() && !self.is_passing() {
+        if is_first && *cid != self.root && self.may_pass() && !self.is_transient() {
             self.decide_by_root(member).await?;
         }
         let is_undecided = is_first
             && self.may_pass()
-            && !self.is_passing()
+            && !self.is_transient()
             && Codec::from(cid.codec()) != Codec::Raw;
-        let is_held_back = is_undecided || self.is_passing();
+        let is_held_back = is_undecided || self.is_transient();
         if !is_held_back {
             self.release_ahead(cid).await;
         }
@@ -138,7 +138,7 @@ impl BlockSource {
             self.passes_by_block(cid, &bytes).await;
         }
         member.has_fetched.store(true, Relaxed);
-        if self.is_passing() {
+        if self.is_transient() {
             return Ok(bytes);
         }
 
@@ -169,7 +169,7 @@ impl BlockSource {
                 .await
                 .is_some_and(|placement| !placement.parts.is_empty())
         {
-            member.is_passing.store(true, Relaxed);
+            member.is_transient.store(true, Relaxed);
         }
         Ok(())
     }
@@ -177,18 +177,18 @@ impl BlockSource {
     /// Decides by a block that may be the root of a large pin; returns whether blocks pass through.
     pub(super) async fn passes_by_block(&self, cid: &Cid, bytes: &Bytes) -> bool {
         heavy::step(dag::decoding_cost(cid, bytes)).await;
-        if let Some(member) = self.member.as_deref().filter(|_| !self.is_passing())
+        if let Some(member) = self.member.as_deref().filter(|_| !self.is_transient())
             && let Some(placements) = member.routing.placements()
             && let Some(node) = member.lineage.note(cid, bytes, *cid == self.root)
         {
             self.decide(member, &node.place(placements).await);
         }
-        self.is_passing()
+        self.is_transient()
     }
 
     /// Lets blocks pass through from now on, if a block at this place should.
     fn decide(&self, member: &MemberState, place: &Result<Option<Place>, Unanswered>) {
-        if !self.may_pass() || self.is_passing() {
+        if !self.may_pass() || self.is_transient() {
             return;
         }
 
@@ -206,7 +206,7 @@ impl BlockSource {
         let is_full = capacity.is_some_and(|capacity| self.blocks.free_bytes() < capacity / 4);
         let is_collected = member.purpose == Purpose::User && self.blocks.collects_garbage();
         if is_large || self.keeping == Keeping::Optional && is_full && !is_collected {
-            member.is_passing.store(true, Relaxed);
+            member.is_transient.store(true, Relaxed);
         }
     }
 

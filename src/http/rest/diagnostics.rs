@@ -25,7 +25,7 @@ const MAX_CIDS: usize = 256;
 /// The most entries of a listing.
 const MAX_ENTRIES: usize = 100_000;
 /// How long sources are searched, unless the request's time limit is shorter.
-const SEARCH_LIMIT: Duration = Duration::from_secs(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limits the concurrent calls of a costly route; further ones wait.
 struct Pool {
@@ -273,7 +273,7 @@ async fn optimize(
     }
     let limit = params
         .timeout()?
-        .map_or(SEARCH_LIMIT, |limit| limit.min(SEARCH_LIMIT));
+        .map_or(SEARCH_TIMEOUT, |limit| limit.min(SEARCH_TIMEOUT));
     let _permit = ROUTES.permits.acquire().await;
     let routes =
         futures::future::try_join_all(cids.into_iter().map(|cid| node.rank_sources(cid, limit)))

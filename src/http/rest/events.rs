@@ -23,7 +23,7 @@ use crate::{
 /// The largest message of a WebSocket's client, and the buffer for it. Clients have nothing to say but pings.
 const MAX_RECEIVED_BYTES: usize = 512;
 /// Time limit for sending the frame that closes a WebSocket.
-const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn rows() -> Vec<Route> {
     let selected = |route: Route| {
@@ -154,7 +154,7 @@ async fn websocket(
                 code,
                 reason: reason.into(),
             }));
-            let _ = tokio::time::timeout(CLOSE_LIMIT, socket.send(close)).await;
+            let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.send(close)).await;
         });
     }))
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Json,
-    tasks::{RECEIPT_LIMIT, TaskReply, accepted_reply},
+    tasks::{RECEIPT_TIMEOUT, TaskReply, accepted_reply},
 };
 use crate::{
     base::{HasKind, Kind, cbor, cid},
@@ -106,7 +106,7 @@ pub(super) async fn submit(
         },
         timeout: order
             .timeout_ms
-            .map_or(RECEIPT_LIMIT, Duration::from_millis),
+            .map_or(RECEIPT_TIMEOUT, Duration::from_millis),
         wait: order.wait_ms.map(Duration::from_millis),
         needs_receipts: order.receipts,
     };

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Default time limit for a receipt.
-pub(super) const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The request body of `POST /api/v1/tasks`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -274,7 +274,7 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
     };
     let limit = request
         .timeout_ms
-        .map_or(RECEIPT_LIMIT, Duration::from_millis);
+        .map_or(RECEIPT_TIMEOUT, Duration::from_millis);
     let cluster = &node.online()?.cluster;
     if let Some(wait) = request.wait_ms.map(Duration::from_millis) {
         let record = cluster.submit_and_wait(
@@ -344,7 +344,7 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
 /// Waits for a task's outcome receipt.
 pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
     let id = id(&params)?;
-    let limit = params.timeout()?.unwrap_or(RECEIPT_LIMIT);
+    let limit = params.timeout()?.unwrap_or(RECEIPT_TIMEOUT);
     let cluster = &node.online()?.cluster;
     match cluster.wait_outcome(id, limit).await {
         Ok(receipt) => Ok(axum::Json(receipt_reply(&receipt))),
@@ -490,7 +490,7 @@ pub async fn retry(
     let limit = params
         .timeout()?
         .filter(|limit| *limit != Duration::MAX)
-        .unwrap_or(RECEIPT_LIMIT);
+        .unwrap_or(RECEIPT_TIMEOUT);
     let submitted = node
         .online()?
         .cluster
@@ -621,7 +621,7 @@ pub async fn result(State(node): State<Node>, params: Params) -> Result<Response
     hint_result(&node, &task);
     let content = node
         .content()
-        .with_timeout(params.timeout()?.unwrap_or(RECEIPT_LIMIT));
+        .with_timeout(params.timeout()?.unwrap_or(RECEIPT_TIMEOUT));
     let bytes = Box::pin(content.cat(cid, None).map_err(HttpError::from));
     reply::stream(StreamType::Bytes, params.trailers, bytes).await
 }

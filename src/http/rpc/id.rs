@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long to wait for the identify message of a new connection.
-const IDENTIFY_LIMIT: Duration = Duration::from_secs(5);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the identity of this node or of another peer, to which it connects if needed.
 pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply>, HttpError> {
@@ -83,7 +83,7 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
             while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {}
         };
         // Without an identify message its fields stay empty.
-        let _ = tokio::time::timeout(IDENTIFY_LIMIT, identified).await;
+        let _ = tokio::time::timeout(IDENTIFY_TIMEOUT, identified).await;
     }
     let info = known();
     Ok(IdReply {

@@ -130,7 +130,7 @@ async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
 }
 
 /// The default time limit for fetching one damaged block from the network.
-const HEAL_LIMIT: Duration = Duration::from_secs(30);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Running totals of `repo/verify`.
 #[derive(Default)]
@@ -147,7 +147,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
     let drop = params.flag("drop")?.unwrap_or(false);
     let heal = params.flag("heal")?.unwrap_or(false);
     let limit = match params.text("heal-timeout").filter(|text| !text.is_empty()) {
-        None => HEAL_LIMIT,
+        None => HEAL_TIMEOUT,
         Some(text) => duration::parse(text)?,
     };
     let repair = match (heal, drop) {

@@ -129,7 +129,7 @@ pub async fn connect(
 }
 
 /// How long closing the connections to a peer may take.
-const DISCONNECT_LIMIT: Duration = Duration::from_secs(10);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Closes all connections to the given peers: peer IDs, or multiaddresses with one.
 pub async fn disconnect(
@@ -166,7 +166,7 @@ pub async fn disconnect(
                 format!("the connections to {peer} are still closing"),
             )
         };
-        tokio::time::timeout(DISCONNECT_LIMIT, closed)
+        tokio::time::timeout(DISCONNECT_TIMEOUT, closed)
             .await
             .map_err(late)?;
         strings.push(format!("disconnect {peer} success"));

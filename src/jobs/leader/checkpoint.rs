@@ -15,7 +15,7 @@ use crate::{
         holds::{Holds, fetch_held, measure},
         journal::Journal,
         lock,
-        run::is_passing,
+        run::is_transient,
         to_json,
     },
 };
@@ -53,7 +53,7 @@ impl Leader {
     ) -> Result<Copies, Error> {
         let cluster = self.jobs.cluster()?;
         while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
-            if !is_passing(&error) {
+            if !is_transient(&error) {
                 return Err(error.into());
             }
             *lock(&entry.waiting) = Some(error.to_string());

@@ -18,7 +18,7 @@ use crate::{
         lock,
         quota::Quota,
         remote::{COPY_INTERVAL, Remote},
-        run::{Detached, Run, is_passing},
+        run::{Detached, Run, is_transient},
         status::shortened,
     },
 };
@@ -26,7 +26,7 @@ use crate::{
 /// The shortest time between checkpoints. It grows with the job's age, because other members may hold each, and copy all
 /// results. The records of tasks cover the time between.
 const CHECKPOINTS: Duration = Duration::from_secs(15);
-const MAX_CHECKPOINTS: Duration = Duration::from_secs(1_800);
+const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1_800);
 /// The pause before a push is tried again; each attempt writes to the log.
 const PUSH_PAUSE: Duration = Duration::from_secs(5);
 /// The failed tasks in a job's status, the names of each, and the bytes of a name or an error.
@@ -169,7 +169,7 @@ impl Coordinator<'_> {
         let result = jobs.resolve(&output.cid).await?;
         loop {
             match jobs.push(job, result).await {
-                Err(error) if is_passing(&error) => {
+                Err(error) if is_transient(&error) => {
                     *lock(&self.entry.waiting) = Some(error.to_string())
                 }
                 pushed => return pushed.map(|version| output.set_pushed(version)),
@@ -282,7 +282,8 @@ impl Coordinator<'_> {
     async fn save_regularly(&self) {
         let began = time::now();
         loop {
-            tokio::time::sleep((began.elapsed() / 2).clamp(CHECKPOINTS, MAX_CHECKPOINTS)).await;
+            tokio::time::sleep((began.elapsed() / 2).clamp(CHECKPOINTS, MAX_CHECKPOINT_INTERVAL))
+                .await;
             // The copies of large results would take the space that the stage's result needs soon.
             if self.holds.active_remote().is_none() || began.elapsed() >= COPY_INTERVAL {
                 self.save().await;

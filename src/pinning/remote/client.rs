@@ -21,7 +21,7 @@ use crate::{
     web::{self, Body, Client},
 };
 
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const MAX_MESSAGE_CHARS: usize = 500;
 /// How often a throttled call is repeated, and the longest `Retry-After` that is waited for, in seconds.
@@ -178,7 +178,7 @@ impl Remote {
         let mut retries = 0;
         loop {
             let exchange = tokio::time::timeout(
-                CALL_LIMIT,
+                CALL_TIMEOUT,
                 Box::pin(self.exchange(method.clone(), path, body.clone())),
             );
             let response = exchange

@@ -13,7 +13,7 @@ pub use services::Services;
 use crate::base::Cid;
 
 /// How long [`holders`] waits for a service.
-const ASK_LIMIT: Duration = Duration::from_secs(5);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The names of the repo's services that answer, and have pinned a CID.
 pub async fn holders(repo: &Path, cid: Cid) -> Vec<String> {
@@ -27,7 +27,7 @@ pub async fn holders(repo: &Path, cid: Cid) -> Vec<String> {
         .unwrap_or_default()
         .into_iter()
         .map(|remote| async move {
-            let count = tokio::time::timeout(ASK_LIMIT, remote.count(selection))
+            let count = tokio::time::timeout(ASK_TIMEOUT, remote.count(selection))
                 .await
                 .ok()?
                 .ok()?;

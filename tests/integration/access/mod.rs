@@ -16,7 +16,7 @@ use std::{
     process::{Command, Output},
 };
 
-use crate::common::{Daemon, Start, WAIT_LIMIT, binary, http};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, http};
 
 const REQUIRED: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
 const JSON: (&str, &str) = ("Content-Type", "application/json");
@@ -99,7 +99,7 @@ fn port(daemon: &Daemon) -> u16 {
 /// Sends the head of a request and leaves its connection open.
 fn begin(daemon: &Daemon, request: &str, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port(daemon))).unwrap();
-    stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     write!(
         stream,
         "{request} HTTP/1.1\r\nHost: localhost\r\nTE: trailers\r\n{headers}\r\n\r\n"

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{REQUIRED, cluster::join, local, start};
-use crate::common::{Daemon, WAIT_LIMIT, eventually};
+use crate::common::{Daemon, WAIT_TIMEOUT, eventually};
 
 /// The log has the port.
 const MONITORED: [(&str, &str); 5] = [
@@ -141,7 +141,7 @@ fn systemd_is_told_of_the_start_and_the_stop() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     start(folder.path(), &[("NOTIFY_SOCKET", path.to_str().unwrap())]).stop();
     for expected in ["READY=1", "STATUS=Running", "STOPPING=1"] {
         let mut message = [0; 256];

@@ -8,7 +8,7 @@ use std::{
 use serde_json::Value;
 
 use super::{REQUIRED, call, port, start, token};
-use crate::common::{WAIT_LIMIT, http};
+use crate::common::{WAIT_TIMEOUT, http};
 
 pub(super) const PROBES: [&str; 3] = ["GET /health", "GET /health/ipfs", "GET /api/v0/version"];
 
@@ -47,7 +47,7 @@ fn no_request_succeeds_after_shutdown_has_answered() {
     let requests = ["shutdown", "version"]
         .map(|name| format!("POST /api/v0/{name} HTTP/1.1\r\nHost: localhost\r\n\r\n"));
     let mut stream = TcpStream::connect(("127.0.0.1", port(&daemon))).unwrap();
-    stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream.write_all(requests.concat().as_bytes()).unwrap();
 
     let mut replies = String::new();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::common::WAIT_LIMIT;
+use crate::common::WAIT_TIMEOUT;
 
 #[test]
 fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
@@ -96,7 +96,7 @@ fn a_master_may_be_killed_at_each_step() {
         let site = Site::new(3);
         let mut all = site.start_masters();
         let mut reached = Vec::new();
-        let victim = (0..WAIT_LIMIT.as_millis()).find_map(|_| {
+        let victim = (0..WAIT_TIMEOUT.as_millis()).find_map(|_| {
             std::thread::sleep(Duration::from_millis(1));
             for (n, one) in all.iter().enumerate() {
                 if !reached.contains(&n)

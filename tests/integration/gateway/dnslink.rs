@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{Gateway, ONE, TWO};
-use crate::common::{WAIT_LIMIT, eventually};
+use crate::common::{WAIT_TIMEOUT, eventually};
 
 const SITE: &str = "Host: site.example.org";
 const SERVFAIL: u8 = 2;
@@ -34,7 +34,7 @@ struct Dns {
 impl Dns {
     fn start(reply: Reply) -> Arc<Dns> {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-        socket.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let dns = Arc::new(Dns {
             socket,
             reply: Mutex::new(reply),

@@ -15,7 +15,7 @@ use std::{
     net::TcpStream,
 };
 
-use crate::common::{Daemon, Start, WAIT_LIMIT};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT};
 
 /// A block that no node has.
 const MISSING: &str = "bafkreicysg23kiwv34eg2d7qweipxwosdo2py4ldv42nbauguluen5v6am";
@@ -116,7 +116,7 @@ impl Gateway {
 
     fn send(&self, line: &str, headers: &[&str]) -> TcpStream {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let host = if headers.iter().any(|header| header.starts_with("Host")) {
             ""
         } else {

@@ -24,7 +24,7 @@ const MAX_ABANDONED_SECONDS: f64 = 5.0;
 const MAX_MEMORY_MIB: u64 = 1536;
 
 /// Only a hung daemon reaches it.
-const HANG_LIMIT: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 /// The daemon is idle when none of its threads was runnable in so many samples in a row.
 const IDLE_SAMPLES: usize = 4;
@@ -231,7 +231,7 @@ impl Watched {
         replies: &mpsc::Receiver<Option<Reply>>,
         leave: Leave,
     ) -> (Option<Reply>, f64) {
-        let deadline = Instant::now() + HANG_LIMIT;
+        let deadline = Instant::now() + HANG_TIMEOUT;
         let began = self.cpu_seconds();
         let mut probed = 0.0;
         let mut silent = 0.0;
@@ -273,7 +273,7 @@ impl Watched {
     /// The processor time that passes until `/health` answers.
     fn probe_health(&self, what: &str) -> f64 {
         let began = self.cpu_seconds();
-        let deadline = Instant::now() + HANG_LIMIT;
+        let deadline = Instant::now() + HANG_TIMEOUT;
         let mut stream = TcpStream::connect(&self.api).unwrap();
         stream.set_read_timeout(Some(SAMPLE_INTERVAL)).unwrap();
         stream

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{alone, files, join, note_is_stored, pulled_note, references};
-use crate::common::{Cluster, Daemon, FORM, WAIT_LIMIT, binary, eventually, form, http, within};
+use crate::common::{Cluster, Daemon, FORM, WAIT_TIMEOUT, binary, eventually, form, http, within};
 
 fn cluster_pins(member: &Daemon) -> usize {
     member.json(&["cluster", "pin", "ls"])["pins"]
@@ -362,7 +362,7 @@ fn an_interrupted_push_leaves_no_version_and_no_hold() {
     cluster.workers[0].signal(Signal::CONT);
 
     assert!(!push.wait().unwrap().success());
-    within(2 * WAIT_LIMIT, "the hold expires", || {
+    within(2 * WAIT_TIMEOUT, "the hold expires", || {
         (cluster_pins(master) == 0).then_some(())
     });
     assert_eq!(master.json(&["model", "ls"])["versions"], json!([]));

@@ -11,7 +11,7 @@ use crate::common::{Daemon, Start, within};
 
 const MIB: u64 = 1 << 20;
 /// Many daemons copy at once.
-const COPY_LIMIT: Duration = Duration::from_secs(180);
+const COPY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Prints the start of its file. One that is named `wait` makes it wait until the file `open` exists.
 const PROGRAM: &str = r#"here=${0%/*}
@@ -161,7 +161,7 @@ fn text(value: &Value) -> String {
 }
 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    within(COPY_LIMIT, what, || holds().then_some(()));
+    within(COPY_TIMEOUT, what, || holds().then_some(()));
 }
 
 /// A number in the answer to a call of Kubo's RPC.

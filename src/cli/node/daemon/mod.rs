@@ -34,9 +34,9 @@ use api::Api;
 use membership::Membership;
 
 /// Time limit for the node to stop; then the process exits anyway.
-const STOP_LIMIT: Duration = Duration::from_millis(4_700);
+const STOP_TIMEOUT: Duration = Duration::from_millis(4_700);
 /// The same for a node that did not become ready.
-const GIVE_UP_LIMIT: Duration = Duration::from_secs(2);
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     if args.status {
@@ -79,7 +79,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         if let Err(failure) =
             unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await
         {
-            let _ = end(node, GIVE_UP_LIMIT).await;
+            let _ = end(node, GIVE_UP_TIMEOUT).await;
             return Err(failure);
         }
         let served = serving
@@ -93,7 +93,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
             () = serving.drain() => {}
             () = stop.wait() => {}
         }
-        served.and(end(node, STOP_LIMIT).await)
+        served.and(end(node, STOP_TIMEOUT).await)
     };
     let outcome = running.await;
     if let Some(throw_away) = throw_away {

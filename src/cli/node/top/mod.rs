@@ -20,7 +20,7 @@ use crate::{
 use screen::Screen;
 
 const PAGE_ROWS: isize = 10;
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Shows the node and its cluster, updated every second.
 #[derive(Args, Debug)]
@@ -42,7 +42,7 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
         .await?
         .client()
         .clone()
-        .with_timeout(Some(REQUEST_LIMIT));
+        .with_timeout(Some(REQUEST_TIMEOUT));
     // A wrong address or token is an ordinary error, before the screen is taken over.
     client.id().await?;
     let mut stop = Stop::listen()?;

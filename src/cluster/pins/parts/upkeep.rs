@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::survey::PartWalk;
 use crate::base::{Cid, time};
-use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::link::LOG_TIMEOUT;
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::{Command, catalog::Change};
@@ -51,7 +51,7 @@ impl PinTracker {
             self.link
                 .propose_one(
                     Command::Catalog(Box::new(Change::DropWhole(ended))),
-                    LOG_LIMIT,
+                    LOG_TIMEOUT,
                 )
                 .await?;
         }

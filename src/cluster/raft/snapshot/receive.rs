@@ -16,7 +16,7 @@ use crate::{
     base::{frame, random},
     cluster::raft::{
         link::BoxDuplex,
-        server::{READ_LIMIT, RaftServer, read_message, text},
+        server::{READ_TIMEOUT, RaftServer, read_message, text},
         snapshot_messages::{
             CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
             SnapshotReply,
@@ -32,9 +32,9 @@ use super::{SnapshotFile, format, partial::ReceivePermit};
 /// Largest snapshot received, in bytes.
 const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 /// Time limit for the next chunk.
-const CHUNK_LIMIT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stream waits for the [`ReceivePermit`] of the one before it.
-const PERMIT_LIMIT: Duration = Duration::from_secs(5);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval of progress messages while a snapshot is checked and installed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -68,7 +68,7 @@ impl RaftServer {
         let snapshots = self.machine.snapshots();
         let mut permit = snapshots
             .partial
-            .receiving(PERMIT_LIMIT)
+            .receiving(PERMIT_TIMEOUT)
             .await
             .ok_or("another snapshot is being received")?;
         let (path, meta, batch) = self.receive(&offered, &mut permit, reader, None).await?;
@@ -89,7 +89,7 @@ impl RaftServer {
         // Read the data in transit, because a reset could lose the reply.
         let rest =
             async { while let Ok(Some(_)) = frame::read_bytes(reader, MAX_FRAME_BYTES).await {} };
-        let _ = timeout(READ_LIMIT, rest).await;
+        let _ = timeout(READ_TIMEOUT, rest).await;
         Ok(())
     }
 
@@ -115,7 +115,7 @@ impl RaftServer {
         let snapshots = self.machine.snapshots();
         let mut permit = snapshots
             .partial
-            .receiving(PERMIT_LIMIT)
+            .receiving(PERMIT_TIMEOUT)
             .await
             .ok_or("another snapshot is being received")?;
         let (path, meta, batch) = self
@@ -183,7 +183,7 @@ impl RaftServer {
         }
         while have < bytes {
             let read = timeout(
-                CHUNK_LIMIT,
+                CHUNK_TIMEOUT,
                 frame::read::<_, SnapshotChunk>(reader, CHUNK_BYTES + 1024),
             );
             let chunk = tokio::select! {

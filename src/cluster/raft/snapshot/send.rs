@@ -24,11 +24,11 @@ use crate::{
 use super::{SnapshotContent, SnapshotStore, format};
 
 /// Time limit for writing a chunk, and for the next message of a receiver of version 1.1.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a receiver of version 1.0 to check and install the snapshot, without any progress message.
-const INSTALL_LIMIT: Duration = Duration::from_secs(15 * 60);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Time limit for the receiver's reason after a failed write.
-const REASON_LIMIT: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NetworkClient {
     /// Sends a snapshot and returns the receiver's vote. The transfer has no total time limit, whatever openraft's is:
@@ -71,7 +71,7 @@ impl NetworkClient {
                 hash,
             };
             frame::write(&mut writer, &offer).await.map_err(broken)?;
-            from = match next(&mut replies, STEP_LIMIT).await? {
+            from = match next(&mut replies, STEP_TIMEOUT).await? {
                 SnapshotReply::From(from) if from <= content.bytes => from,
                 SnapshotReply::Installed(vote) => {
                     home.sent(self.target(), &meta);
@@ -92,7 +92,7 @@ impl NetworkClient {
         let reading = spawn_blocking(move || read(&content, &offered_meta, from, to));
         while let Some(data) = chunks.recv().await {
             let chunk = SnapshotChunk::new(data);
-            let failed = match timeout(STEP_LIMIT, frame::write(&mut writer, &chunk)).await {
+            let failed = match timeout(STEP_TIMEOUT, frame::write(&mut writer, &chunk)).await {
                 Ok(Ok(())) => {
                     home.sent_chunk();
                     continue;
@@ -101,7 +101,7 @@ impl NetworkClient {
                 Err(_) => "a chunk of the snapshot was not sent in time".into(),
             };
             // A receiver that refuses the snapshot sends the reason before it closes the stream.
-            return match timeout(REASON_LIMIT, replies.next()).await {
+            return match timeout(REASON_TIMEOUT, replies.next()).await {
                 Ok(Some(Ok(SnapshotReply::Refused(why)))) => Err(unreachable(why)),
                 _ => Err(unreachable(failed)),
             };
@@ -109,7 +109,11 @@ impl NetworkClient {
         if let Err(error) = reading.await.map_err(broken)? {
             return Err(repair(home, &meta, &error).await?);
         }
-        let response_limit = if resumable { STEP_LIMIT } else { INSTALL_LIMIT };
+        let response_limit = if resumable {
+            STEP_TIMEOUT
+        } else {
+            INSTALL_TIMEOUT
+        };
         loop {
             match next(&mut replies, response_limit).await? {
                 SnapshotReply::Working => {}

@@ -9,7 +9,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     outbox::{Outbox, PendingOutcome},
-    runner::{Runner, STALL_LIMIT},
+    runner::{Runner, STALL_TIMEOUT},
     server,
 };
 use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, id_text, random};
@@ -34,7 +34,7 @@ use crate::net::{Class, NetError};
 use crate::store::Kv;
 
 /// Time limit for opening a session.
-const OPEN_LIMIT: Duration = Duration::from_secs(3);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
 /// It is a millisecond longer for each member, up to this. The bursts of a large cluster delay its leader's answers, and
@@ -123,7 +123,7 @@ impl Overload {
 /// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
 pub async fn run(worker: Arc<Worker>) {
     let kv = worker.link.repo.state().clone();
-    run_on(worker, kv, STALL_LIMIT).await;
+    run_on(worker, kv, STALL_TIMEOUT).await;
 }
 
 /// As [`run`], with the outbox in `kv`, and another limit for its writes.
@@ -164,9 +164,10 @@ pub(in crate::cluster) async fn run_on(
 async fn report_stopping(link: &Arc<Link>) {
     let reported = match link.leader() {
         Some(leader) if leader == link.peer => {
-            link.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await
+            link.call_any_master(RpcRequest::Stopping, OPEN_TIMEOUT)
+                .await
         }
-        Some(leader) => link.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
+        Some(leader) => link.call(leader, RpcRequest::Stopping, OPEN_TIMEOUT).await,
         None => return,
     };
     if let Err(e) = reported {
@@ -390,13 +391,13 @@ async fn open(
         let first = first.ok_or(NetError::Closed { peer })?;
         Ok::<_, ClusterError>(Some((stream, first)))
     };
-    let opening = tokio::time::timeout(OPEN_LIMIT, opening);
+    let opening = tokio::time::timeout(OPEN_TIMEOUT, opening);
     tokio::pin!(opening);
     let mut check = tokio::time::interval(CHECK);
     loop {
         tokio::select! {
             opened = &mut opening => {
-                return opened.map_err(|_| ClusterError::Timeout { what: format!("a session with {peer}"), limit: OPEN_LIMIT })?;
+                return opened.map_err(|_| ClusterError::Timeout { what: format!("a session with {peer}"), limit: OPEN_TIMEOUT })?;
             }
             _ = elections.successor(peer) => return Ok(None),
             _ = check.tick() => runner.tick(),

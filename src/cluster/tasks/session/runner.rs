@@ -31,7 +31,7 @@ use crate::cluster::tasks::plan::{
 };
 
 /// When a write takes longer, the worker ends its session, so that its attempts lose their leases.
-pub(super) const STALL_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// While attempts run, the outbox is written at least this often within that limit: they may hang on the same disk.
 const PROBES: u32 = 6;
 
@@ -95,7 +95,7 @@ impl Runner {
                 outbox,
                 writing,
                 write_began: time::now(),
-                stall_limit: STALL_LIMIT,
+                stall_limit: STALL_TIMEOUT,
                 settling,
                 applied,
                 settled,

@@ -46,8 +46,8 @@ const FRAMES: usize = 256;
 const QUEUE: usize = 4 * MAX_WINDOW;
 /// Concurrent commits of outcomes of one worker.
 const MAX_COMMITS: usize = MAX_RUNNING;
-const FIRST_LIMIT: Duration = Duration::from_secs(5);
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
+const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// Time without a heartbeat after which a session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,11 +82,11 @@ async fn send(
     stream: &mut (impl futures::AsyncWrite + Unpin),
     down: &HelloResponse,
 ) -> Result<(), ClusterError> {
-    match tokio::time::timeout(WRITE_LIMIT, frame::write(stream, down)).await {
+    match tokio::time::timeout(WRITE_TIMEOUT, frame::write(stream, down)).await {
         Ok(written) => Ok(written?),
         Err(_) => Err(ClusterError::Timeout {
             what: "a frame to a worker".into(),
-            limit: WRITE_LIMIT,
+            limit: WRITE_TIMEOUT,
         }),
     }
 }
@@ -99,11 +99,11 @@ async fn serve(
     slots: Arc<Semaphore>,
 ) -> Result<(), ClusterError> {
     let first: Option<ToLeader> =
-        tokio::time::timeout(FIRST_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES))
+        tokio::time::timeout(FIRST_TIMEOUT, frame::read(&mut stream, MAX_FRAME_BYTES))
             .await
             .map_err(|_| ClusterError::Timeout {
                 what: "a session's first frame".into(),
-                limit: FIRST_LIMIT,
+                limit: FIRST_TIMEOUT,
             })??;
     let Some(hello @ ToLeader::Hello { .. }) = first else {
         return Err(ClusterError::Protocol {
@@ -164,7 +164,7 @@ async fn serve(
     });
     let ended = serve_session(server, session, ups, out, downs).await;
     // The last frame may name the next leader.
-    let _ = tokio::time::timeout(WRITE_LIMIT, writing).await;
+    let _ = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     group.stop();
     ended
 }
@@ -375,10 +375,10 @@ async fn forward(
 }
 
 async fn write(out: &mpsc::Sender<ToWorker>, down: ToWorker) -> Result<(), ClusterError> {
-    let sent = out.send_timeout(down, WRITE_LIMIT).await;
+    let sent = out.send_timeout(down, WRITE_TIMEOUT).await;
     sent.map_err(|_| ClusterError::Timeout {
         what: "a frame to a worker".into(),
-        limit: WRITE_LIMIT,
+        limit: WRITE_TIMEOUT,
     })
 }
 

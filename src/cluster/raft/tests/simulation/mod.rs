@@ -27,7 +27,7 @@ const CLIENTS: u8 = 3;
 /// Keys that clients write, so that they overwrite each other's.
 const KEYS: u64 = 20;
 /// Time limit of a write or a read.
-const CALL_LIMIT: Duration = Duration::from_millis(1_500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Something that happened in the simulation.
 enum Observation {
@@ -98,7 +98,7 @@ impl Simulation {
                     .get(&key)
                     .copied()
                     .unwrap_or_default();
-                if let Ok(Ok(())) = timeout(CALL_LIMIT, masters.raft(n).read_barrier()).await {
+                if let Ok(Ok(())) = timeout(CALL_TIMEOUT, masters.raft(n).read_barrier()).await {
                     let found = masters
                         .raft(n)
                         .state()
@@ -115,7 +115,7 @@ impl Simulation {
                         .await;
                 }
                 if let Ok(Ok(revision)) =
-                    timeout(CALL_LIMIT, masters.write_at(n, &key, &value)).await
+                    timeout(CALL_TIMEOUT, masters.write_at(n, &key, &value)).await
                 {
                     let mut known = self.known.lock().await;
                     let latest = known.entry(key.clone()).or_default();
