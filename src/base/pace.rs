@@ -1,12 +1,11 @@
 //! A bandwidth limiter (leaky bucket): after a transfer, the next one waits for the time its bytes take at the rate.
 
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::time;
 
@@ -30,7 +29,7 @@ impl Pace {
 
     /// Changes the rate, also for the bytes that have not drained yet.
     pub fn set_rate(&self, rate: u64) {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let before = self.rate.swap(rate, Ordering::Relaxed);
         let now = time::now();
         if before != rate {
@@ -55,14 +54,14 @@ impl Pace {
 
     /// When more may pass.
     pub fn free_at(&self) -> Instant {
-        *self.free_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.free_at.lock()
     }
 
     /// Counts bytes that have passed.
     pub fn pass(&self, bytes: usize, now: Instant) {
         let rate = self.rate.load(Ordering::Relaxed);
         if rate > 0 {
-            let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free_at = self.free_at.lock();
             *free_at = (*free_at).max(now) + Duration::from_secs_f64(bytes as f64 / rate as f64);
         }
     }
@@ -70,7 +69,7 @@ impl Pace {
     /// Takes back bytes that were counted in advance and have not come.
     pub(crate) fn refund(&self, bytes: usize) {
         let Some(rate) = self.rate() else { return };
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let owed = free_at.saturating_duration_since(time::now());
         *free_at -= owed.min(Duration::from_secs_f64(bytes as f64 / rate as f64));
     }

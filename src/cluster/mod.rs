@@ -32,12 +32,13 @@ use std::{
     collections::{HashMap, VecDeque},
     path::Path,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use crate::base::{Multiaddr, Role, Tasks};
@@ -46,7 +47,6 @@ use link::Link;
 use local::{
     Dependencies,
     clock::Clock,
-    lock,
     member_file::{self, MemberFile, NextRole},
     member_values::MemberValues,
     metrics::ClusterMetrics,
@@ -148,8 +148,7 @@ impl Cluster {
         } = options;
         net.filter()
             .set_privacy(Cluster::privacy_on_disk(repo.dir()));
-        let counts =
-            ClusterMetrics::new(&mut net.metrics().lock().unwrap_or_else(PoisonError::into_inner));
+        let counts = ClusterMetrics::new(&mut net.metrics().lock());
         let known = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the cluster's settings are read from a master again");
             MemberValues::default()
@@ -214,8 +213,8 @@ impl Cluster {
                 Cluster { inner }.ended(member).await;
             }
         });
-        *lock(&self.inner.services) = Some(services.clone());
-        *lock(&self.inner.absence) = None;
+        *self.inner.services.lock() = Some(services.clone());
+        *self.inner.absence.lock() = None;
         self.inner.role.send_replace(Some(link.role));
         Ok(())
     }
@@ -336,7 +335,7 @@ impl Cluster {
         }
         link.tasks.stop();
         link.net.filter().set_peers(Default::default());
-        *lock(&self.inner.services) = None;
+        *self.inner.services.lock() = None;
         self.inner.role.send_replace(None);
     }
 
@@ -355,8 +354,8 @@ impl Cluster {
     }
 
     fn services(&self) -> Result<Arc<Services>, ClusterError> {
-        let services = lock(&self.inner.services);
-        let absence = || lock(&self.inner.absence).clone();
+        let services = self.inner.services.lock();
+        let absence = || self.inner.absence.lock().clone();
         services.clone().ok_or_else(|| {
             absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why })
         })
@@ -369,7 +368,7 @@ impl Cluster {
 
     /// Until the next membership begins, errors give this reason instead of the advice to found a cluster.
     pub(crate) fn explain_absence(&self, why: String) {
-        *lock(&self.inner.absence) = Some(why);
+        *self.inner.absence.lock() = Some(why);
     }
 
     fn check_not_member(&self) -> Result<(), ClusterError> {

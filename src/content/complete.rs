@@ -2,9 +2,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Content, ContentError};
 use crate::base::{Cid, time};
@@ -19,7 +20,7 @@ pub(super) struct CompleteRoots(Mutex<HashMap<Cid, Instant>>);
 
 impl CompleteRoots {
     fn lock(&self) -> MutexGuard<'_, HashMap<Cid, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::{
     num::NonZeroUsize,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::{Content, ContentError, Counted, PinProgress, Purpose, pins::fetch_all};
@@ -291,12 +291,10 @@ impl Copier {
     }
 
     fn unfinished(&self) -> MutexGuard<'_, LruCache<Cid, ()>> {
-        self.unfinished
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock()
     }
 
     fn refusals(&self) -> MutexGuard<'_, LruCache<Cid, Refusal>> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.refusals.lock()
     }
 }

@@ -13,11 +13,13 @@ mod tests;
 use std::{
     path::PathBuf,
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
+
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::base::{Cid, HasKind, Kind, PeerId, Tasks, spawn_blocking};
 use rules::{Action, Query};
@@ -110,7 +112,7 @@ impl DenyList {
         let reloading = spawn_blocking(move || {
             let files = files::scan(&inner.folders, &known);
             let has_rules = files.iter().any(|file| file.rules() > 0);
-            *inner.files.write().unwrap_or_else(PoisonError::into_inner) = files;
+            *inner.files.write() = files;
             inner.has_rules.store(has_rules, Ordering::Release);
         });
         // It fails only while the runtime ends.
@@ -118,7 +120,7 @@ impl DenyList {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Vec<ListFile>> {
-        self.0.files.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.files.read()
     }
 
     /// The lists, in the order in which they override each other.

@@ -14,11 +14,9 @@ mod sources;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 #[cfg(any(fuzzing, test))]
@@ -174,9 +172,6 @@ impl Events {
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.0
-            .backlog
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.backlog.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, PoisonError,
+        Arc,
         atomic::Ordering::{Acquire, Relaxed},
     },
     time::Duration,
@@ -131,10 +131,7 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
 }
 
 fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
-    let mut repliers = inner
-        .repliers
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut repliers = inner.repliers.lock();
     repliers
         .entry(peer)
         .or_insert_with(|| start_writer(inner, peer, false))
@@ -145,16 +142,8 @@ fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
 /// Opens the stream for replies when a peer opens its own, so that the first reply waits for no negotiation.
 pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
     // A peer that got this node's wants has most likely opened its stream to reply.
-    if !inner
-        .want_writers
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .contains_key(&peer)
-    {
-        let mut repliers = inner
-            .repliers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+    if !inner.want_writers.lock().contains_key(&peer) {
+        let mut repliers = inner.repliers.lock();
         repliers
             .entry(peer)
             .or_insert_with(|| start_writer(inner, peer, true));
@@ -192,10 +181,7 @@ async fn write(
             Ok(None) => break,
             Err(_) => {
                 // The lock keeps new replies out of the queue.
-                let mut repliers = inner
-                    .repliers
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut repliers = inner.repliers.lock();
                 if queue.is_empty() {
                     repliers.remove(&peer);
                     break;

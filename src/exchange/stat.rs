@@ -2,13 +2,11 @@
 
 use std::{
     num::NonZeroUsize,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::base::PeerId;
@@ -85,19 +83,14 @@ impl Default for Ledgers {
 
 impl Ledgers {
     pub(super) fn change(&self, peer: PeerId, change: impl FnOnce(&mut Ledger)) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let ledger = all.get_or_insert_mut(peer, Ledger::default);
         ledger.exchanges += 1;
         change(ledger);
     }
 
     pub(super) fn of(&self, peer: &PeerId) -> Ledger {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .peek(peer)
-            .copied()
-            .unwrap_or_default()
+        self.0.lock().peek(peer).copied().unwrap_or_default()
     }
 }
 

@@ -1,9 +1,6 @@
 //! Writes this node's wantlist to its peers: one long-lived stream and one task per peer.
 
-use std::{
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::AsyncWriteExt;
 use tokio::sync::Notify;
@@ -33,10 +30,7 @@ const MAX_FAILURES: u32 = 4;
 
 /// Wakes the writer of `peer`, or starts it.
 pub(super) fn wake(inner: &Arc<Inner>, peer: PeerId) {
-    let mut writers = inner
-        .want_writers
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut writers = inner.want_writers.lock();
     let notify = writers.entry(peer).or_insert_with(|| {
         let notify = Arc::new(Notify::new());
         inner
@@ -89,10 +83,7 @@ async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
 
 /// Removes the writer if the peer's wantlist is empty; the next entry starts a new one.
 fn retire(inner: &Arc<Inner>, peer: &PeerId) -> bool {
-    let mut writers = inner
-        .want_writers
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut writers = inner.want_writers.lock();
     let idle = inner.fetching().client.is_idle(peer);
     if idle {
         writers.remove(peer);

@@ -3,7 +3,7 @@
 use std::{
     net::{IpAddr, Ipv4Addr},
     pin::pin,
-    sync::{Arc, PoisonError},
+    sync::Arc,
 };
 
 use axum::{
@@ -72,7 +72,7 @@ impl Gateway {
         let responses = Family::default();
         if let Ok(online) = node.online() {
             let registry = online.net.metrics();
-            let mut registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut registry = registry.lock();
             let registry = registry.sub_registry_with_prefix("ipfs_kit_gateway");
             registry.register("responses", "Responses of the gateway", responses.clone());
             registry.register(

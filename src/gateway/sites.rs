@@ -2,11 +2,11 @@
 
 use std::{
     num::NonZeroUsize,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     base::time,
@@ -67,6 +67,6 @@ impl Sites {
     }
 
     fn silent(&self) -> MutexGuard<'_, LruCache<Name, Instant>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.silent.lock()
     }
 }

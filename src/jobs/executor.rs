@@ -3,16 +3,16 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::Mutex,
     time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
-    Error, JobState, digest, lock,
+    Error, JobState, digest,
     run::{Detached, Run, is_transient},
     status::shortened,
 };
@@ -102,7 +102,7 @@ impl Drop for Executor<'_> {
         let Some(cluster) = self.run.jobs.cluster.clone() else {
             return;
         };
-        let ids = std::mem::take(&mut *lock(&self.unfinished));
+        let ids = std::mem::take(&mut *self.unfinished.lock());
         self.run
             .jobs
             .tasks
@@ -142,8 +142,8 @@ impl<'a> Executor<'a> {
     pub async fn report_waiting(&self) {
         loop {
             tokio::time::sleep(CHECK_WAITING).await;
-            let task = lock(&self.unfinished).first().copied();
-            let mut waiting = lock(&self.refusal).clone();
+            let task = self.unfinished.lock().first().copied();
+            let mut waiting = self.refusal.lock().clone();
             if let (Some(task), Some(cluster)) = (task, &self.run.jobs.cluster) {
                 waiting = cluster
                     .task_waits(task)
@@ -288,14 +288,14 @@ impl<'a> Executor<'a> {
                 }
                 Err(error) => return Ok((None, Ended::Stopped(error.to_string()))),
             };
-            *lock(&self.refusal) = None;
+            *self.refusal.lock() = None;
             let outcome = match self.outcome(id, task).boxed().await {
                 // Its record was deleted while this node was suspended or cut off.
                 Err(error) if error.kind() == Kind::NotFound && runs < MAX_RUNS => None,
                 Err(error) => return Ok((Some(id), Ended::Stopped(error.to_string()))),
                 Ok(outcome) => Some(outcome),
             };
-            lock(&self.unfinished).remove(&id);
+            self.unfinished.lock().remove(&id);
             match outcome {
                 None => runs += 1,
                 Some((TaskState::TimedOut, _)) if life != LONG_LIFE => life = LONG_LIFE,
@@ -425,13 +425,13 @@ impl<'a> Executor<'a> {
                     message: error.to_string(),
                 });
             }
-            *lock(&self.refusal) = Some(error.to_string());
+            *self.refusal.lock() = Some(error.to_string());
             match permit {
                 None => permit = self.retries.acquire().await.ok(),
                 Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
-        lock(&self.unfinished).insert(id);
+        self.unfinished.lock().insert(id);
         Ok(id)
     }
 
@@ -463,7 +463,7 @@ impl<'a> Executor<'a> {
                 }
             };
             let id = signed.spec.id();
-            lock(&self.unfinished).insert(id);
+            self.unfinished.lock().insert(id);
             let Err(error) = cluster.offer_task(&signed).await else {
                 return Ok(id);
             };
@@ -475,12 +475,12 @@ impl<'a> Executor<'a> {
             {
                 unanswered = Some(signed);
             } else {
-                lock(&self.unfinished).remove(&id);
+                self.unfinished.lock().remove(&id);
                 if !is_busy && !matches!(error, ClusterError::Spec(SpecError::Expired { .. })) {
                     return Err(error);
                 }
             }
-            *lock(&self.refusal) = Some(error.to_string());
+            *self.refusal.lock() = Some(error.to_string());
             match permit {
                 None => permit = self.retries.acquire().await.ok(),
                 Some(_) => tokio::time::sleep(RETRY_PAUSE).await,

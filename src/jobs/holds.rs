@@ -3,12 +3,13 @@
 //! A job may wait for days, so it holds roots. An `adding()` guard protects every block that the node stores meanwhile,
 //! and is held only during a local write.
 
-use std::{collections::HashMap, future::poll_fn, sync::Mutex, task::Poll};
+use std::{collections::HashMap, future::poll_fn, task::Poll};
 
 use futures::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
 
 use super::{
-    Error, Jobs, lock,
+    Error, Jobs,
     quota::{Charge, Quota},
     remote::Remote,
 };
@@ -41,7 +42,7 @@ impl<'a> Holds<'a> {
 
     /// Returns whether the root is new.
     pub fn insert(&self, root: Cid, hold: HoldGuard) -> bool {
-        lock(&self.roots).insert(root, hold).is_none()
+        self.roots.lock().insert(root, hold).is_none()
     }
 
     /// `Some` once results have stayed on other members.
@@ -61,13 +62,13 @@ impl<'a> Holds<'a> {
 
     pub fn note_chunk(&self, key: &str, result: Option<Cid>) {
         if self.remote.is_some() {
-            lock(&self.chunks).insert(key.to_owned(), result);
+            self.chunks.lock().insert(key.to_owned(), result);
         }
     }
 
     /// After a loss: the result that a chunk has had, unless that is lost.
     pub fn surviving_result(&self, key: &str) -> Option<Option<Cid>> {
-        let result = *lock(&self.chunks).get(key)?;
+        let result = *self.chunks.lock().get(key)?;
         (self.losses() > 0 && result.is_none_or(|result| !self.is_lost(&result))).then_some(result)
     }
 
@@ -83,7 +84,7 @@ impl<'a> Holds<'a> {
         result: Cid,
         worker: Option<PeerId>,
     ) -> Result<(), Error> {
-        if self.losses() == 0 && lock(&self.roots).contains_key(&result) {
+        if self.losses() == 0 && self.roots.lock().contains_key(&result) {
             return Ok(());
         }
 

@@ -5,14 +5,14 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 
-use super::{Error, Jobs, executor::FETCHES, lease::Lease, lock, results::store_paths};
+use super::{Error, Jobs, executor::FETCHES, lease::Lease, results::store_paths};
 use crate::{
     base::{Cid, PeerId, random},
     cluster::{Cluster, catalog::Owner, state::HOLDS_LEVEL},
@@ -87,7 +87,7 @@ impl Remote {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Whether any result has stayed on other members.

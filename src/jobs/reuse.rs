@@ -6,21 +6,19 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Semaphore, mpsc},
     task::JoinHandle,
 };
 
-use super::{Error, Jobs, Request, digest, executor::FETCHES, holds::Holds, lock};
+use super::{Error, Jobs, Request, digest, executor::FETCHES, holds::Holds};
 use crate::{
     base::{Cid, PeerId, cbor, spawn_blocking},
     cluster::{
@@ -231,18 +229,20 @@ impl Reuse {
                 false => self.jobs.call(Request::LookUp(keys)).await.ok(),
             };
             let Some(found) = found else { return };
-            lock(&self.found).extend(found.into_iter().map(|cached| (cached.key, cached)));
+            self.found
+                .lock()
+                .extend(found.into_iter().map(|cached| (cached.key, cached)));
         }
     }
 
     /// Whether a lookup has found a result for this input.
     pub fn has(&self, input: &Cid) -> bool {
-        lock(&self.found).contains_key(&self.key(input))
+        self.found.lock().contains_key(&self.key(input))
     }
 
     /// The result for an input that was looked up, once the job holds all of it.
     pub async fn fetch(&self, input: &Cid, holds: &Holds<'_>) -> Option<Cached> {
-        let cached = lock(&self.found).get(&self.key(input))?.clone();
+        let cached = self.found.lock().get(&self.key(input))?.clone();
         let Some(result) = cached.result else {
             return Some(cached);
         };

@@ -1,15 +1,15 @@
 //! Runs the stages of a job, each as soon as those that it depends on have completed.
 
-use std::{sync::Mutex, time::Duration};
+use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
     Error, Job, JobOutput, JobStage, JobState, Jobs,
     holds::Holds,
     journal::{Journal, stage_key},
-    lock,
     remote::Remote,
     results::Results,
     spec::{Plan, Source},
@@ -421,7 +421,7 @@ impl Run<'_> {
     pub fn journal<T>(&self, access: impl FnOnce(&mut Journal) -> T) -> Option<T> {
         self.detached
             .as_ref()
-            .map(|detached| access(&mut lock(detached.journal)))
+            .map(|detached| access(&mut detached.journal.lock()))
     }
 
     pub fn is_local(&self) -> bool {

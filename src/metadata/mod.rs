@@ -29,8 +29,9 @@ mod tests;
 mod transfer;
 pub mod wire;
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use crate::{
@@ -81,7 +82,7 @@ type Work = Box<dyn FnOnce() + Send>;
 
 impl Inner {
     fn store(&self) -> Result<&Store, MetadataError> {
-        let _one = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.opening.lock();
         if let Some(store) = self.store.get() {
             return Ok(store);
         }

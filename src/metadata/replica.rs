@@ -1,12 +1,10 @@
 //! A member's replica of a space: validates and forwards entries, and runs both sides of set reconciliation.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use futures::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use negentropy::{Id, Negentropy};
+use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 
 use super::{
@@ -114,12 +112,9 @@ impl Replica {
                 });
                 false
             });
-            entries.iter().try_for_each(|entry| {
-                verifier
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .verify(entry)
-            })?;
+            entries
+                .iter()
+                .try_for_each(|entry| verifier.lock().verify(entry))?;
             Ok(Ingested {
                 new: store.insert(entries, &authors, Durability::Lazy)?,
                 refusal,

@@ -3,10 +3,11 @@
 use std::{
     collections::{HashMap, HashSet, hash_map},
     ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use negentropy::{Id, NegentropyStorageVector};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -109,7 +110,7 @@ impl Locator {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl Store {

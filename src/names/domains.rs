@@ -1,14 +1,10 @@
 //! Keeps DNSLink sites up while DNS fails or is slow: their last link is served stale, as in RFC 8767, and lookups of
 //! other domains cannot take their permits.
 
-use std::{
-    collections::HashMap,
-    num::NonZeroUsize,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, num::NonZeroUsize, sync::Arc, time::Duration};
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, oneshot},
     time::timeout,
@@ -17,7 +13,6 @@ use tokio::{
 use super::{
     ContentPath, Name, NameError,
     dnslink::{self, Dns, LOOKUP_TIMEOUT},
-    lock,
 };
 use crate::base::{HasKind, Kind, Tasks, time};
 
@@ -72,11 +67,11 @@ impl Domains {
     }
 
     pub fn reserve(&self, domain: Name) {
-        lock(&self.links).reserved.entry(domain).or_default();
+        self.links.lock().reserved.entry(domain).or_default();
     }
 
     pub fn last_link(&self, domain: &Name) -> Option<ContentPath> {
-        let Links { reserved, others } = &mut *lock(&self.links);
+        let Links { reserved, others } = &mut *self.links.lock();
         let last = reserved
             .get(domain)
             .map_or_else(|| others.get(domain), Option::as_ref)?;
@@ -116,7 +111,7 @@ impl Domains {
     }
 
     fn permits(&self, domain: &Name) -> Arc<Semaphore> {
-        let links = lock(&self.links);
+        let links = self.links.lock();
         if links.reserved.contains_key(domain) {
             self.reserved_lookups.clone()
         } else if links.others.contains(domain) {
@@ -127,7 +122,7 @@ impl Domains {
     }
 
     fn remember(&self, domain: Name, found: &Result<Link, NameError>) {
-        let Links { reserved, others } = &mut *lock(&self.links);
+        let Links { reserved, others } = &mut *self.links.lock();
         let last = match found {
             Ok((path, ttl)) => Some(LastLink {
                 path: path.clone(),

@@ -22,11 +22,9 @@ mod service;
 mod table;
 mod transfer;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use error::NameError;
 pub use key_format::to_pem;
@@ -74,10 +72,6 @@ struct Inner {
     _repo: Repo,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Names {
     /// With a network, it republishes the repo's records until `tasks` stop.
     pub fn start(repo: &Repo, net: Option<&Net>, options: NameOptions, tasks: &Tasks) -> Names {
@@ -112,7 +106,7 @@ impl Names {
 
     /// Uses a router beside the DHT, if the node has a network.
     pub fn add_router(&self, router: Arc<dyn RecordRouter>) {
-        lock(&self.inner.delegated).push(router);
+        self.inner.delegated.lock().push(router);
     }
 
     /// Marks a domain as the operator's: lookups of others neither delay its own nor evict its last link.
@@ -159,7 +153,7 @@ impl Names {
         &self,
         work: impl FnOnce(&mut Keyring) -> Result<T, NameError> + Send + 'static,
     ) -> Result<T, NameError> {
-        self.blocking(|inner| work(&mut lock(&inner.keys))).await
+        self.blocking(|inner| work(&mut inner.keys.lock())).await
     }
 
     fn routers(&self) -> Option<Routers> {
@@ -169,7 +163,7 @@ impl Names {
             Reach::Dht => Vec::new(),
             // A record has a CID.
             Reach::All if dht.is_private() => Vec::new(),
-            Reach::All => lock(&self.inner.delegated).clone(),
+            Reach::All => self.inner.delegated.lock().clone(),
         };
         Some(Routers { dht, delegated })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use jiff::Timestamp;
 
 use super::{
-    ContentPath, Copies, Name, NameError, Names, PublishOptions, Record, Root, lock,
+    ContentPath, Copies, Name, NameError, Names, PublishOptions, Record, Root,
     routers::GRACE,
     table::{Renewal, Row},
 };
@@ -108,7 +108,7 @@ impl Names {
         let record = Record::verified(&name, &bytes, time::unix_ms())?;
         check_replaces(&record, self.newest_known(name, None)?.as_ref())?;
         self.newest_known(name, Some(record.clone()))?;
-        lock(&self.inner.cache).forget(&Name::Key(name));
+        self.inner.cache.lock().forget(&Name::Key(name));
         self.spread(name, &record).await;
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Names {
                 let new = replace(row.take())?;
                 Ok(row.insert(new).clone())
             })?;
-            lock(&inner.cache).forget(&Name::Key(name));
+            inner.cache.lock().forget(&Name::Key(name));
             inner.schedule.restart(name, &row);
             Ok(row.record)
         });

@@ -8,7 +8,6 @@ use futures::{FutureExt, future::BoxFuture};
 use super::{
     ContentPath, Name, NameError, Names, Record, Root,
     cache::{Entry, Target},
-    lock,
     routers::{Found, GRACE, ROUTING_TIMEOUT, Routers, dht_key, newest},
 };
 use crate::{
@@ -116,14 +115,18 @@ impl Names {
 
     async fn entry(&self, name: &Name) -> Entry {
         if self.fresh {
-            lock(&self.inner.cache).forget(name);
+            self.inner.cache.lock().forget(name);
         }
         let held = if let Name::Key(id) = name {
             self.held(*id)
         } else {
             None
         };
-        let slot = lock(&self.inner.cache).slot(name, self.reach, &held, time::since_boot());
+        let slot = self
+            .inner
+            .cache
+            .lock()
+            .slot(name, self.reach, &held, time::since_boot());
         slot.get_or_init(|| self.look_up(name, held)).await.clone()
     }
 
@@ -223,7 +226,11 @@ impl Names {
         let held = self
             .held(name)
             .and_then(|bytes| Record::verified(&name, &bytes, now_ms).ok());
-        Ok(lock(&self.inner.cache).newest(name, newest([found, held, kept]), now_ms))
+        Ok(self
+            .inner
+            .cache
+            .lock()
+            .newest(name, newest([found, held, kept]), now_ms))
     }
 
     /// The record that this node holds as a DHT server; it may have expired.

@@ -1,11 +1,12 @@
 //! Republishes records: servers drop them or leave, and a record must be signed again before it expires.
 
-use std::{collections::HashMap, sync::Mutex, time::Duration};
+use std::{collections::HashMap, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 
-use super::{Copies, Inner, Name, NameError, Names, Record, lock, publish::expiry, table::Row};
+use super::{Copies, Inner, Name, NameError, Names, Record, publish::expiry, table::Row};
 use crate::{
     base::{PeerId, ipns::Draft, time},
     net::PeerEvent,
@@ -56,17 +57,18 @@ impl Turn {
 
 impl Schedule {
     pub fn len(&self) -> usize {
-        lock(&self.turns).len()
+        self.turns.lock().len()
     }
 
     /// Schedules a new record.
     pub fn restart(&self, name: PeerId, row: &Row) {
-        lock(&self.turns).insert(name, Turn::first(row));
+        self.turns.lock().insert(name, Turn::first(row));
         self.changed.notify_one();
     }
 
     pub fn note_copies(&self, name: PeerId, copies: Copies) {
-        lock(&self.turns)
+        self.turns
+            .lock()
             .entry(name)
             .and_modify(|turn| turn.in_dht = copies.dht_servers > 0);
     }
@@ -74,7 +76,7 @@ impl Schedule {
     /// Brings forward the names that have found no server yet.
     fn peer_appeared(&self) {
         let soon = time::since_boot() + SETTLE;
-        for turn in lock(&self.turns).values_mut().filter(|turn| !turn.in_dht) {
+        for turn in self.turns.lock().values_mut().filter(|turn| !turn.in_dht) {
             (turn.due, turn.interval) = (turn.due.min(soon), turn.interval.min(FIRST_INTERVAL));
         }
     }
@@ -84,7 +86,7 @@ impl Schedule {
         loop {
             let now = time::since_boot();
             let wait = {
-                let mut turns = lock(&self.turns);
+                let mut turns = self.turns.lock();
                 match turns
                     .iter_mut()
                     .filter(|(name, _)| !running.contains(name))
@@ -138,7 +140,7 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
 fn schedule_stored(inner: &Inner) -> Result<(), NameError> {
     for name in inner.table.names()? {
         if let Some(row) = inner.table.get(name)? {
-            lock(&inner.schedule.turns).entry(name).or_insert(Turn {
+            inner.schedule.turns.lock().entry(name).or_insert(Turn {
                 due: Duration::ZERO,
                 ..Turn::first(&row)
             });
@@ -175,12 +177,12 @@ pub(super) fn renew(
     if let Some(row) = stored {
         if let Some(newer) = current.filter(|current| current.version() > row.record.version()) {
             row.record = newer;
-            lock(&inner.cache).forget(&Name::Key(name));
+            inner.cache.lock().forget(&Name::Key(name));
         }
         let old = &row.record;
         if let Some(renewal) = &row.renewal
             && old.remaining(now_ms) + longest_interval(row) / 2 < renewal.lifetime
-            && let Some((_, key)) = lock(&inner.keys).with_id(name, &renewal.key)?
+            && let Some((_, key)) = inner.keys.lock().with_id(name, &renewal.key)?
         {
             let expires = expiry(now_ms, renewal.lifetime);
             let draft = Draft {
@@ -198,6 +200,6 @@ pub(super) fn renew(
     }
     // The row of a removed key stays for its sequence number: the key may be imported again.
     stored.take_if(|row| row.renewal.is_none());
-    lock(&inner.schedule.turns).remove(&name);
+    inner.schedule.turns.lock().remove(&name);
     Ok(None)
 }

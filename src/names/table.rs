@@ -1,15 +1,12 @@
 //! The durable table of the records that this node republishes.
 
-use std::{
-    ops::Bound,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_RECORD_BYTES, NameError, Record, lock};
+use super::{MAX_RECORD_BYTES, NameError, Record};
 use crate::{
     base::{PeerId, cbor},
     store::{Batch, Durability, Kv},
@@ -92,7 +89,7 @@ impl Table {
         name: PeerId,
         change: impl FnOnce(&mut Option<Row>) -> Result<T, NameError>,
     ) -> Result<T, NameError> {
-        let _writing = lock(&self.writing);
+        let _writing = self.writing.lock();
         let mut row = self.get(name)?;
         let before = row.as_ref().map(Row::encode);
         let result = change(&mut row)?;

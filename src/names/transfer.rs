@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Name, NameError, Names, lock, service::renew, table::Row};
+use super::{Name, NameError, Names, service::renew, table::Row};
 use crate::base::PeerId;
 
 /// A row of the table of names.
@@ -40,7 +40,7 @@ impl Names {
 
         self.blocking(move |inner| {
             let lacks_key = match &imported.renewal {
-                Some(renewal) => lock(&inner.keys).with_id(name, &renewal.key)?.is_none(),
+                Some(renewal) => inner.keys.lock().with_id(name, &renewal.key)?.is_none(),
                 None => false,
             };
 
@@ -51,7 +51,7 @@ impl Names {
                 Ok(record.and(stored.clone()))
             })?;
 
-            lock(&inner.cache).forget(&Name::Key(name));
+            inner.cache.lock().forget(&Name::Key(name));
             if let Some(row) = valid {
                 inner.schedule.restart(name, &row);
             }

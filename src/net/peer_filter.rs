@@ -2,9 +2,10 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -120,9 +121,7 @@ impl PeerFilter {
     }
 
     fn disclosed(&self) -> MutexGuard<'_, HashMap<DisclosedKey, usize>> {
-        self.disclosed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.disclosed.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The bootstrap peers of a repo: the file `bootstrap`, one address a line. Without the file they are the profile's
 //! defaults.
 
-use std::{collections::HashSet, fs, io, path::Path, sync::PoisonError};
+use std::{collections::HashSet, fs, io, path::Path};
 
 use super::{Node, NodeError};
 use crate::{
@@ -101,11 +101,7 @@ impl Node {
         };
         let stopped = failed("the node is stopping".into());
         let changing = spawn_blocking(move || {
-            let _turn = node
-                .inner
-                .bootstrap_turn
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let _turn = node.inner.bootstrap_turn.lock();
             let mut peers = node.bootstrap_peers()?;
             let changed = change(&mut peers);
             let mut seen = HashSet::new();

@@ -78,7 +78,7 @@ struct Inner {
     connectivity: Connectivity,
     deny: DenyList,
     /// Held while the file of bootstrap peers changes.
-    bootstrap_turn: std::sync::Mutex<()>,
+    bootstrap_turn: parking_lot::Mutex<()>,
     jobs: Option<crate::jobs::Jobs>,
     storage: watch::Sender<Storage>,
 }

@@ -3,11 +3,9 @@
 mod audit;
 pub(super) mod transfer;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::{PinningError, requests::is_shared};
@@ -116,7 +114,7 @@ impl LocalRequests {
         let writing = self.writing.clone();
         let changed = self.changed.clone();
         let committing = spawn_blocking(move || {
-            let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = writing.lock();
             let mut view = Overlay::new(&rows);
             let mut batch = Batch::new();
             let mut writer = Writer::new(&mut view, time::unix_ms());

@@ -1,7 +1,7 @@
 //! Hashes all stored blocks now and then, at a limited rate, and fetches damaged ones again. A member also reports a
 //! damaged copy to its cluster as missing, until it is whole.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use prometheus_client::metrics::counter::Counter;
@@ -51,10 +51,7 @@ impl Scrub {
     pub fn new(content: Content, net: &Net, options: &PinOptions) -> Scrub {
         let counter = |name: &str, about: &str| {
             let counter: Counter = Counter::default();
-            net.metrics()
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .register(name, about, counter.clone());
+            net.metrics().lock().register(name, about, counter.clone());
             counter
         };
         Scrub {

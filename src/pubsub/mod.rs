@@ -9,7 +9,7 @@ mod error;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -56,8 +56,8 @@ struct Shared {
     /// Locked while a topic is joined or left.
     topics: Mutex<BTreeMap<String, broadcast::Sender<Message>>>,
     /// Separate, so that a flood from others does not silence this node.
-    published: std::sync::Mutex<Budget>,
-    forwarded: std::sync::Mutex<Budget>,
+    published: parking_lot::Mutex<Budget>,
+    forwarded: parking_lot::Mutex<Budget>,
     sequence: AtomicU64,
 }
 
@@ -69,12 +69,10 @@ fn check(topic: &str) -> Result<(), PubsubError> {
     }
 }
 
-fn spend(budget: &std::sync::Mutex<Budget>, data: &[u8], max_wait: Duration) -> Option<Duration> {
-    budget.lock().unwrap_or_else(PoisonError::into_inner).spend(
-        data.len(),
-        time::since_boot(),
-        max_wait,
-    )
+fn spend(budget: &parking_lot::Mutex<Budget>, data: &[u8], max_wait: Duration) -> Option<Duration> {
+    budget
+        .lock()
+        .spend(data.len(), time::since_boot(), max_wait)
 }
 
 impl Pubsub {

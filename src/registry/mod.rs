@@ -22,10 +22,11 @@ mod version;
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::{Mutex, atomic::AtomicBool},
+    sync::atomic::AtomicBool,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 pub use self::{

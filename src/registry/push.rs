@@ -1,6 +1,6 @@
 //! A push: holds the content, waits for its copies, then commits the number and the aliases together.
 
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 
@@ -55,7 +55,7 @@ impl Registry {
         let hold = self.content.hold(root).await?;
         let (release, released) = oneshot::channel();
 
-        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uploads = self.uploads.lock();
         uploads.retain(|upload| !upload.release.is_closed());
         if uploads.len() >= MAX_UPLOADS {
             return Err(RegistryError::TooManyUploads(MAX_UPLOADS));
@@ -71,7 +71,7 @@ impl Registry {
 
     /// False if `root` was not uploaded for a push.
     fn release_upload(&self, root: Cid) -> bool {
-        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uploads = self.uploads.lock();
         let found = uploads
             .iter()
             .position(|upload| upload.root == root && !upload.release.is_closed());

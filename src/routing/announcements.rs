@@ -5,11 +5,12 @@ use std::{
     io,
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 
 use super::provide::MAX_QUEUED;
@@ -48,7 +49,7 @@ pub(super) struct Announcements {
 
 impl Announcements {
     pub(super) fn stat(&self) -> MutexGuard<'_, ProvideStat> {
-        self.stat.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stat.lock()
     }
 
     /// Remembers roots from now on.
@@ -57,9 +58,7 @@ impl Announcements {
     }
 
     fn roots(&self) -> Option<MutexGuard<'_, HashSet<Vec<u8>>>> {
-        self.roots
-            .get()
-            .map(|roots| roots.lock().unwrap_or_else(PoisonError::into_inner))
+        self.roots.get().map(|roots| roots.lock())
     }
 
     /// Records that a block is announced as a root.
@@ -147,10 +146,8 @@ impl Sweep {
         call: impl FnOnce(&mut SweepOrder) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let order = self.order.clone();
-        let done =
-            spawn_blocking(move || call(&mut order.lock().unwrap_or_else(PoisonError::into_inner)))
-                .await?;
-        let order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let done = spawn_blocking(move || call(&mut order.lock())).await?;
+        let order = self.order.lock();
         self.waiting.set(order.remaining());
         self.next_slice = order.next_slice();
         done

@@ -3,12 +3,13 @@
 use std::{
     num::NonZeroUsize,
     ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use futures::future::BoxFuture;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::base::{Cid, PeerId, Tasks, time};
@@ -84,10 +85,15 @@ impl Placements {
 
     /// For a reader, which waits for it. While the cluster does not answer, this is an older answer or `None`.
     pub(crate) async fn get(&self, cid: Cid) -> Option<Arc<Placement>> {
-        let answer = lock(&self.answers)
+        let answer = self
+            .answers
+            .lock()
             .get_or_insert(cid, || watch::Sender::new(Answer::default()))
             .clone();
-        let is_paused = lock(&self.last_failure).is_some_and(|at| at.elapsed() < FAILURE_PAUSE);
+        let is_paused = self
+            .last_failure
+            .lock()
+            .is_some_and(|at| at.elapsed() < FAILURE_PAUSE);
         let is_due = answer.send_if_modified(|answer| {
             !is_paused
                 && answer.fresh_until < Some(time::now())
@@ -132,13 +138,9 @@ impl Placements {
             .await
             .ok()
             .flatten();
-        *lock(&self.last_failure) = placement.is_none().then(time::now);
+        *self.last_failure.lock() = placement.is_none().then(time::now);
         placement
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

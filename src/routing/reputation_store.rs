@@ -1,10 +1,8 @@
 //! Persistent reputation: the table behind a lock, loaded at the start and saved to the soft store in the background.
 
-use std::{
-    ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{ops::Bound, sync::Arc, time::Duration};
+
+use parking_lot::{Mutex, MutexGuard};
 
 #[allow(deprecated)]
 pub use super::compat::Ledger;
@@ -97,11 +95,7 @@ impl ReputationStore {
     }
 
     fn commit(&self) -> Result<(), StoreError> {
-        let _turn = self
-            .inner
-            .saving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.inner.saving.lock();
         let dirty = self.table().take_dirty();
         if dirty.is_empty() {
             return Ok(());
@@ -131,10 +125,7 @@ impl ReputationStore {
     }
 
     fn table(&self) -> MutexGuard<'_, ReputationTable> {
-        self.inner
-            .table
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.table.lock()
     }
 
     /// Records an observation of a peer.

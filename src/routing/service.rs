@@ -1,7 +1,7 @@
 //! The routing service: one handle for reputation, provider searches, hints and provider records.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -10,6 +10,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -269,21 +270,12 @@ impl Routing {
 
     /// Records for an hour that `peer` may provide `cid`.
     pub fn hint(&self, cid: &Cid, peer: PeerId, addrs: Vec<Multiaddr>) {
-        self.inner
-            .hints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .add(cid, peer, addrs, time::now());
+        self.inner.hints.lock().add(cid, peer, addrs, time::now());
     }
 
     /// The other peers that were hinted for `cid`, with their addresses.
     pub(crate) fn hints(&self, cid: &Cid) -> Vec<(PeerId, Vec<Multiaddr>)> {
-        let mut hints = self
-            .inner
-            .hints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(cid, time::now());
+        let mut hints = self.inner.hints.lock().get(cid, time::now());
         hints.retain(|(peer, _)| *peer != self.inner.net.local_peer());
         hints
     }

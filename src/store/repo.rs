@@ -5,11 +5,12 @@ use std::{
     fs, io,
     panic::resume_unwind,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread,
 };
 
 use data_encoding::HEXLOWER;
+use parking_lot::Mutex;
 
 use super::{
     Batch, Blocks, Durability, Kv, Pins, Recovered, StoreError, Wal,
@@ -300,11 +301,7 @@ impl Repo {
     /// Opens the write-ahead log `raft/NAME`; an error if it is open already.
     pub fn open_wal(&self, name: &str) -> Result<(Wal, Recovered), StoreError> {
         check_name(name)?;
-        let mut wals = self
-            .inner
-            .wals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut wals = self.inner.wals.lock();
         if wals.get(name).is_some_and(WeakWal::is_open) {
             return Err(already_open(name));
         }
@@ -319,16 +316,8 @@ impl Repo {
 
     /// Whether the write-ahead log `raft/NAME` or the redb file `NAME.redb` is open.
     pub(crate) fn is_raft_open(&self, name: &str) -> bool {
-        let wals = self
-            .inner
-            .wals
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let kvs = self
-            .inner
-            .kvs
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let wals = self.inner.wals.lock();
+        let kvs = self.inner.kvs.lock();
         wals.get(name).is_some_and(WeakWal::is_open)
             || kvs.get(name).is_some_and(|kv| kv.strong_count() > 0)
     }
@@ -374,11 +363,7 @@ impl Repo {
         if name == "repo" {
             return Ok(Arc::clone(&self.inner.state));
         }
-        let mut kvs = self
-            .inner
-            .kvs
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut kvs = self.inner.kvs.lock();
         if let Some(kv) = kvs.get(name).and_then(Weak::upgrade) {
             return Ok(kv);
         }
@@ -398,11 +383,7 @@ impl Repo {
             tracing::warn!(error = %e, "the block store could not be flushed");
         }
         let kvs: Vec<Arc<dyn Kv>> = {
-            let opened = self
-                .inner
-                .kvs
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let opened = self.inner.kvs.lock();
             opened.values().filter_map(Weak::upgrade).collect()
         };
         let state = Arc::clone(&self.inner.state);

@@ -3,7 +3,7 @@
 use std::{
     ops::Range,
     sync::{
-        Arc, Mutex, Once,
+        Arc, Once,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -11,9 +11,10 @@ use std::{
 use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
+use parking_lot::Mutex;
 
 use super::{
-    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, format::PROBE, lock,
+    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, format::PROBE,
     objects::ObjectInfo, options::is_word, provider::Clients, transport::MAX_BODY_BYTES,
 };
 use crate::{base::Kind, store::StoreError};
@@ -113,7 +114,7 @@ impl Bucket {
     }
 
     pub fn failure(&self) -> Option<TierAlert> {
-        lock(&self.failures).iter().flatten().next().cloned()
+        self.failures.lock().iter().flatten().next().cloned()
     }
 
     /// Stores an object. The signature covers its SHA-256, which the server checks.
@@ -213,7 +214,7 @@ impl Bucket {
 
     /// Opens or closes the alert, and words the error.
     pub fn judge<T>(&self, access: Access, result: object_store::Result<T>) -> Result<T> {
-        let failure = &mut lock(&self.failures)[access as usize];
+        let failure = &mut self.failures.lock()[access as usize];
         *failure = None;
         result.map_err(|error| {
             let (kind, alert, reason) = explain(&error);

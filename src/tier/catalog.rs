@@ -3,14 +3,15 @@
 use std::{
     collections::{BTreeMap, HashSet},
     ops::Bound::Unbounded,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Result, TierSpec, branches::BranchObjects, bucket::Bucket, damage::Damage, format::IndexPlace,
-    lock, ownership::Ownership,
+    ownership::Ownership,
 };
 use crate::{
     base::{Kind, cbor, spawn_blocking},
@@ -80,12 +81,14 @@ impl Catalog {
     }
 
     pub fn buckets(&self) -> Vec<Arc<Bucket>> {
-        lock(&self.buckets).clone()
+        self.buckets.lock().clone()
     }
 
     /// The tier of this name; without one, the tier that was added last.
     pub fn bucket(&self, name: Option<&str>) -> Result<Arc<Bucket>> {
-        let found = lock(&self.buckets)
+        let found = self
+            .buckets
+            .lock()
             .iter()
             .rfind(|bucket| name.is_none_or(|name| name == bucket.spec.name))
             .cloned();
@@ -119,12 +122,13 @@ impl Catalog {
             buckets.iter().map(|bucket| (&bucket.spec, &bucket.folder)),
         ));
         self.commit(TIERS, ALL, Some(row)).await?;
-        *lock(&self.buckets) = buckets;
+        *self.buckets.lock() = buckets;
         Ok(())
     }
 
     pub fn packs(&self, wanted: &dyn Fn(&Pack) -> bool) -> Vec<(u64, Pack)> {
-        lock(&self.packs)
+        self.packs
+            .lock()
             .iter()
             .filter(|(_, pack)| wanted(pack))
             .map(|(id, pack)| (*id, pack.clone()))
@@ -137,7 +141,8 @@ impl Catalog {
 
     /// Whether the folder has packs, or copies of blocks with links.
     pub fn has_content(&self, bucket: &Bucket) -> bool {
-        lock(&self.packs)
+        self.packs
+            .lock()
             .values()
             .any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
             || self
@@ -146,13 +151,13 @@ impl Catalog {
     }
 
     pub fn pack(&self, id: u64) -> Option<Pack> {
-        lock(&self.packs).get(&id).cloned()
+        self.packs.lock().get(&id).cloned()
     }
 
     pub async fn set_packs(&self, packs: Vec<(u64, Pack)>) -> Result<()> {
         if !packs.is_empty() {
             self.commit_batch(batch_of(PACKS, &packs)).await?;
-            lock(&self.packs).extend(packs);
+            self.packs.lock().extend(packs);
         }
         Ok(())
     }
@@ -163,8 +168,8 @@ impl Catalog {
         batch.delete(DAMAGE, cbor::to_vec(&id));
         self.commit_batch(batch).await?;
 
-        lock(&self.packs).remove(&id);
-        lock(&self.damage).remove(&id);
+        self.packs.lock().remove(&id);
+        self.damage.lock().remove(&id);
         Ok(())
     }
 
@@ -176,17 +181,17 @@ impl Catalog {
     }
 
     pub fn damage(&self, pack: u64) -> Option<Damage> {
-        lock(&self.damage).get(&pack).cloned()
+        self.damage.lock().get(&pack).cloned()
     }
 
     pub fn damaged_packs(&self) -> HashSet<u64> {
-        lock(&self.damage).keys().copied().collect()
+        self.damage.lock().keys().copied().collect()
     }
 
     /// The damage counts even if a full disk refuses the commit.
     pub async fn add_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
         let batch = batch_of(DAMAGE, &found);
-        lock(&self.damage).extend(found);
+        self.damage.lock().extend(found);
         self.commit_batch(batch).await
     }
 
@@ -197,7 +202,7 @@ impl Catalog {
             .for_each(|id| batch.delete(DAMAGE, cbor::to_vec(id)));
         self.commit_batch(batch).await?;
 
-        lock(&self.damage).retain(|id, _| !packs.contains(id));
+        self.damage.lock().retain(|id, _| !packs.contains(id));
         Ok(())
     }
 

@@ -13,7 +13,6 @@ use super::{
     catalog::Pack,
     damage::Damage,
     format::{self, OWNER, PINS, car_name},
-    lock,
     objects::{Listing, ObjectInfo, unless_damaged},
 };
 use crate::{
@@ -307,7 +306,7 @@ impl Check<'_> {
             let Some(listed) = listing.get(&car_name(*id)) else {
                 continue;
             };
-            let was_read = is_routine && lock(&self.tiers.read_in_vain).get(id) == Some(listed);
+            let was_read = is_routine && self.tiers.read_in_vain.lock().get(id) == Some(listed);
             if (broken.contains_key(id) && !was_read)
                 || (pack.is_overwritten(listed) && !self.is_marked(*id))
             {
@@ -434,7 +433,7 @@ impl Check<'_> {
         if let Some(listed) =
             listed.filter(|_| salvaged.is_ok() || self.tiers.check_owner(self.bucket).is_err())
         {
-            lock(&self.tiers.read_in_vain).insert(id, listed.clone());
+            self.tiers.read_in_vain.lock().insert(id, listed.clone());
         }
         self.note_repair(salvaged);
         Ok(())
@@ -506,7 +505,10 @@ impl Check<'_> {
         let broken = self.tiers.blocks().broken_packs();
         let mut replaced = self.tiers.catalog.damaged_packs();
         replaced.retain(|id| !broken.contains_key(id));
-        lock(&self.tiers.read_in_vain).retain(|id, _| broken.contains_key(id));
+        self.tiers
+            .read_in_vain
+            .lock()
+            .retain(|id, _| broken.contains_key(id));
         if replaced.is_empty() || self.tiers.check_owner(self.bucket).is_err() {
             return Ok(());
         }

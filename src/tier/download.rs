@@ -4,7 +4,7 @@ use std::{
     collections::HashSet,
     num::NonZeroUsize,
     ops::Range,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -14,10 +14,11 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Result, bucket::Bucket, format::car_name, lock};
+use super::{Result, bucket::Bucket, format::car_name};
 use crate::{
     base::{Tasks, time},
     store::StoreError,
@@ -69,7 +70,7 @@ impl Downloads {
         let mut parts = Vec::new();
         for (start, download) in self.plan(object, &range) {
             let data = download.await.map_err(|error| {
-                lock(&self.chunks).pop(&(object.pack, start / CHUNK_BYTES));
+                self.chunks.lock().pop(&(object.pack, start / CHUNK_BYTES));
                 error.duplicate()
             })?;
             let within = |at: u64| data.len().min(at.saturating_sub(start) as usize);
@@ -91,7 +92,7 @@ impl Downloads {
 
     /// Frees the chunks that are no longer read.
     pub fn expire(&self) {
-        let mut chunks = lock(&self.chunks);
+        let mut chunks = self.chunks.lock();
         while chunks
             .peek_lru()
             .is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER)
@@ -102,7 +103,7 @@ impl Downloads {
 
     /// Frees the chunks of packs whose objects have changed.
     pub fn forget(&self, packs: &HashSet<u64>) {
-        let mut chunks = lock(&self.chunks);
+        let mut chunks = self.chunks.lock();
         let stale: Vec<_> = chunks
             .iter()
             .map(|(key, _)| *key)
@@ -126,7 +127,7 @@ impl Downloads {
             last_read: now,
             whole: None,
         };
-        let mut chunks = lock(&self.chunks);
+        let mut chunks = self.chunks.lock();
         let is_sequential = chunks
             .peek(&(object.pack, first.wrapping_sub(1)))
             .is_some_and(|before| before.reads > LONE_READS);

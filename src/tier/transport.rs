@@ -7,7 +7,7 @@ use std::{
     fmt,
     pin::pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -20,6 +20,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{TierOptions, options::is_word};
@@ -212,12 +213,7 @@ fn guarded(body: Body, limit: usize) -> HttpResponseBody {
     );
     // The lock only makes the stream `Sync`.
     let mut frames = Mutex::new(frames.boxed());
-    let frames = stream::poll_fn(move |cx| {
-        frames
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .poll_next_unpin(cx)
-    });
+    let frames = stream::poll_fn(move |cx| frames.get_mut().poll_next_unpin(cx));
     HttpResponseBody::new(StreamBody::new(frames))
 }
 

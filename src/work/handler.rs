@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
 use futures::Stream;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -73,7 +74,7 @@ impl TaskContext {
     pub(super) async fn without_blocks<T>(&self, work: impl Future<Output = T>) -> T {
         let set = |guard| {
             if let Some(adding) = self.adding.upgrade() {
-                *adding.lock().unwrap_or_else(PoisonError::into_inner) = guard;
+                *adding.lock() = guard;
             }
         };
         set(None);

@@ -1,10 +1,8 @@
 //! The handlers of the daemon's settings, which are read again when their file changes.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     ProcessHandler, ProcessLimits,
@@ -74,7 +72,7 @@ impl Programs {
     }
 
     fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded.lock()
     }
 
     fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
@@ -133,7 +131,7 @@ impl Programs {
 
     /// Reads the settings again if their file has changed; returns whether new ones are in force. It blocks.
     fn reload_now(&self) -> bool {
-        let mut stamps = self.stamps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stamps = self.stamps.lock();
         let current = self.current_stamps();
         // Editors remove a file before they write it, and a pipe cannot be read twice.
         if *stamps == current || current.iter().all(Option::is_none) {

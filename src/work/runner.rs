@@ -10,7 +10,7 @@ mod copies;
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use futures::{
     FutureExt, TryStreamExt,
     future::{OptionFuture, join_all, ready},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -346,9 +347,7 @@ impl TaskRunner {
     }
 
     fn suspensions(&self) -> MutexGuard<'_, Suspensions> {
-        self.suspensions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.suspensions.lock()
     }
 
     /// Suspends a kind whose attempts keep failing for reasons of this worker.

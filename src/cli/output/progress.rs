@@ -1,12 +1,13 @@
 //! Progress on standard error: a line rewritten in place for people, JSON events for programs, nothing in a pipe.
 
 use std::{
-    sync::{LazyLock, Mutex, MutexGuard},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
 use clap::{Args, ValueEnum};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use super::{Context, bytes, waiting};
@@ -171,9 +172,7 @@ impl Progress {
     }
 
     fn state(&self) -> Option<MutexGuard<'_, State>> {
-        self.state
-            .as_ref()
-            .map(|state| state.lock().unwrap_or_else(|e| e.into_inner()))
+        self.state.as_ref().map(|state| state.lock())
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {

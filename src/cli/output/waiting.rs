@@ -2,12 +2,10 @@
 //!
 //! [`crate::cli::reach::node`] starts a [`Watch`], which polls the node. The lines disappear as soon as data arrives.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Context, bytes, progress::SCREEN};
 use crate::{
@@ -39,7 +37,7 @@ static LINES: Mutex<Lines> = Mutex::new(Lines {
 });
 
 fn lines() -> MutexGuard<'static, Lines> {
-    LINES.lock().unwrap_or_else(PoisonError::into_inner)
+    LINES.lock()
 }
 
 /// Data has arrived and may be printed next: removes the lines.

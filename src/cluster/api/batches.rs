@@ -6,7 +6,6 @@ use futures::future::join_all;
 
 use super::tasks::{MIN_TASK_LIFETIME, wait_ms};
 use crate::base::{Cid, Kind};
-use crate::cluster::local::lock;
 use crate::cluster::model::{
     Receipt, TaskId, TaskRecord, TaskSpec, refused, spec::check_author, view::Via,
 };
@@ -131,7 +130,7 @@ impl Cluster {
             Queued::Published(spec, sent) => {
                 let submitted =
                     submit::until_accepted(author, task, &spec, Some(sent), timeout).await?;
-                lock(&self.inner.published).insert(task, spec);
+                self.inner.published.lock().insert(task, spec);
                 submitted.accepted
             }
         });

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use crate::base::{HasKind, Kind, Multiaddr, Role};
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, connections};
-use crate::cluster::local::{lock, member_file};
+use crate::cluster::local::member_file;
 use crate::cluster::membership::{
     meeting::{self, look_for_leader},
     recovery::{Recovery, backup, recover_timed, restore},
@@ -119,7 +119,7 @@ impl Cluster {
                 .leader()
                 .is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader))
             {
-                *lock(&link.foreign_master) = None;
+                *link.foreign_master.lock() = None;
                 continue;
             }
             tokio::select! {
@@ -135,7 +135,7 @@ async fn search(link: &Link, addrs: &[Multiaddr], dialled: &mut meeting::Dialled
     look_for_leader(link, addrs, dialled).await;
 
     let found = meeting::foreign_master(link, dialled).await;
-    let is_news = std::mem::replace(&mut *lock(&link.foreign_master), found).is_none();
+    let is_news = std::mem::replace(&mut *link.foreign_master.lock(), found).is_none();
     if let Some(problem) = link.stranding().filter(|_| is_news) {
         tracing::error!("{problem}");
     }

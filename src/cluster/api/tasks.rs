@@ -9,7 +9,6 @@ use crate::cluster::link::{
     unexpected,
     worker_messages::{WorkerRequest, WorkerResponse},
 };
-use crate::cluster::local::lock;
 use crate::cluster::model::{
     Fence, Receipt, SignedSpec, TaskId, TaskRecord, TaskState,
     handlers::HandlerInfo,
@@ -90,7 +89,7 @@ impl Cluster {
             Via::Gossip => {
                 let submitted =
                     submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
-                let mut published = lock(&self.inner.published);
+                let mut published = self.inner.published.lock();
                 published.insert(submitted.id, Publication::Signed(Arc::new(signed)));
                 Ok(submitted)
             }
@@ -106,11 +105,11 @@ impl Cluster {
         task: TaskId,
         timeout: Duration,
     ) -> Result<Receipt, ClusterError> {
-        let published = lock(&self.inner.published).specs.get(&task).cloned();
+        let published = self.inner.published.lock().specs.get(&task).cloned();
         let outcome =
             submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
         if outcome.is_ok() {
-            let mut published = lock(&self.inner.published);
+            let mut published = self.inner.published.lock();
             published.specs.remove(&task);
         }
         outcome

@@ -15,13 +15,13 @@ use std::{
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::local::{lock, member_file};
+use super::local::member_file;
 use super::model::{ClusterError, refused, secret::Secret, timing::Timing};
 use crate::base::{Kind, Multiaddr, PeerId, Role, cbor};
 use crate::net::Net;
@@ -159,7 +159,7 @@ impl Founding {
     fn admitting_secrets(&self) -> Vec<Secret> {
         let secrets = self.options.secrets();
         let error = secrets.as_ref().err().map(ToString::to_string);
-        let previous = std::mem::replace(&mut *lock(&self.secrets_error), error.clone());
+        let previous = std::mem::replace(&mut *self.secrets_error.lock(), error.clone());
         if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
             tracing::warn!("no node can join by a secret here: {error}");
         }
@@ -167,14 +167,14 @@ impl Founding {
     }
 
     pub fn stage(&self) -> Stage {
-        lock(&self.stage).clone()
+        self.stage.lock().clone()
     }
 
     /// Makes the stage durable, and then visible.
     pub fn save(&self, stage: Stage) -> Result<(), ClusterError> {
         if self.stage() != stage {
             member_file::write(&self.path, &cbor::to_vec(&stage))?;
-            *lock(&self.stage) = stage;
+            *self.stage.lock() = stage;
         }
         Ok(())
     }

@@ -14,7 +14,6 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, Role};
 use crate::cluster::link::{Link, member_messages::Outsider};
-use crate::cluster::local::lock;
 use crate::cluster::membership::meeting::{Dialled, address_of};
 use crate::cluster::model::{ClusterError, Token, secret::Secret};
 use crate::net::{NetError, resolve_host};
@@ -55,7 +54,7 @@ impl Founding {
 
     /// Tells the master of another cluster at this member's join addresses, if there is one, of this membership.
     pub async fn report_stranding(&self, link: &Link) {
-        let Some((master, _)) = *lock(&link.foreign_master) else {
+        let Some((master, _)) = *link.foreign_master.lock() else {
             return;
         };
         let Ok(secrets) = self.secrets_of(link.role) else {
@@ -97,8 +96,10 @@ impl Founding {
             }
         }
         dialled.retain(|addr, peer| listed.contains(addr) && self.net.peers().is_connected(peer));
-        lock(&self.callers).retain(|peer| self.net.peers().is_connected(peer));
-        let mut unlisted = lock(&self.callers).clone();
+        self.callers
+            .lock()
+            .retain(|peer| self.net.peers().is_connected(peer));
+        let mut unlisted = self.callers.lock().clone();
         unlisted.retain(|peer| !dialled.values().any(|known| known == peer));
         let mut asking = FuturesUnordered::new();
         for addr in listed

@@ -13,7 +13,7 @@ use crate::cluster::link::{
     Link, RpcRequest,
     member_messages::{MembersRequest, Outsider},
 };
-use crate::cluster::local::{lock, peer_limits::PeerLimits};
+use crate::cluster::local::peer_limits::PeerLimits;
 use crate::cluster::model::{
     ClusterError, Token, refused,
     secret::{MAX_SECRETS, Secret},
@@ -187,7 +187,7 @@ impl Founding {
             .filter(|_| self.options.role.is_none_or(|own| own == Role::Master));
         let answer = match (self.stage(), expect) {
             (Stage::Voting(vote), Some(expect)) => {
-                let mut callers = lock(&self.callers);
+                let mut callers = self.callers.lock();
                 if role == Role::Master && callers.len() < MAX_CALLERS && callers.insert(peer) {
                     self.called.notify_one();
                 }

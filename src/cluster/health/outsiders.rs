@@ -1,15 +1,14 @@
 //! Nodes that have proved the cluster's secret but are no members: those of an earlier cluster, and masters with empty
 //! repos that wait to join. They call every few seconds, so nothing of this is in the log.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Monitor;
 use crate::base::{PeerId, Role};
 use crate::cluster::link::{Response, RpcResponse, member_messages::Outsider};
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Certificate,
     alerts::{Alert, stranded},
@@ -30,7 +29,7 @@ pub struct Outsiders(Mutex<Calls>);
 impl Monitor {
     fn recent_outsiders(&self) -> MutexGuard<'_, Calls> {
         let now_ms = boot_ms();
-        let mut calls = lock(&self.outsiders.0);
+        let mut calls = self.outsiders.0.lock();
         calls.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
         calls
     }

@@ -1,10 +1,8 @@
 //! Alerts for problems that only a member sees, such as a failing S3 tier. It repeats them to the leader, outside the log.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
 
 use crate::base::PeerId;
 use crate::cluster::link::{Link, RpcRequest, RpcResponse, pin_messages::CopiesRequest};
@@ -29,19 +27,13 @@ impl ReportedProblems {
                 .filter(|c| !c.is_control())
                 .take(MAX_CHARS)
                 .collect();
-            self.0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(from.peer, (boot_ms(), problem));
+            self.0.lock().insert(from.peer, (boot_ms(), problem));
         }
         RpcResponse::Done
     }
 
     pub(super) fn alerts(&self, name: &str) -> Vec<Alert> {
-        let (mut problems, now_ms) = (
-            self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            boot_ms(),
-        );
+        let (mut problems, now_ms) = (self.0.lock(), boot_ms());
         problems.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
         let alerts = problems.iter().map(|(peer, (_, problem))| Alert {
             name: name.into(),

@@ -1,12 +1,10 @@
 //! The cluster's part of detached jobs: their table, and the way of calls to `crate::jobs`, which runs them on the leader.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    local::lock,
     model::{Certificate, ClusterError},
     state::rows::Table,
 };
@@ -43,7 +41,7 @@ pub struct JobInbox(Mutex<Option<mpsc::Sender<JobCall>>>);
 impl JobInbox {
     pub fn open(&self) -> mpsc::Receiver<JobCall> {
         let (calls, receiver) = mpsc::channel(QUEUE);
-        *lock(&self.0) = Some(calls);
+        *self.0.lock() = Some(calls);
         receiver
     }
 
@@ -58,7 +56,7 @@ impl JobInbox {
             request,
             answer,
         };
-        let calls = lock(&self.0).clone();
+        let calls = self.0.lock().clone();
         if calls.is_some_and(|calls| {
             matches!(
                 calls.try_send(call),

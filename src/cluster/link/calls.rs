@@ -1,8 +1,9 @@
 //! Calls and proposals of a member: chooses the master to call, follows redirects and tries again.
 
-use std::{sync::Mutex, time::Duration};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use super::{
     Link, Response, RpcRequest, RpcResponse,
@@ -12,7 +13,6 @@ use super::{
     server,
 };
 use crate::base::{HasKind, Kind, NodeId, PeerId, random, time};
-use crate::cluster::local::lock;
 use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, RaftStatus};
 use crate::cluster::state::{Command, FEATURE_LEVEL, Reply, Request};
@@ -63,7 +63,7 @@ impl Link {
     pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
         let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
         let leader = self.leader();
-        let former = *lock(&self.former_leader);
+        let former = *self.former_leader.lock();
         // A leader without a connection is most likely down: reachable masters know its successor.
         peers.sort_by_key(|p| {
             (
@@ -260,7 +260,7 @@ impl Link {
                         Ok(answer) => return Ok(answer),
                         Err(e @ ClusterError::Outdated { .. }) => {
                             outdated.push(peer);
-                            *lock(&tried) = e.to_string();
+                            *tried.lock() = e.to_string();
                         }
                         Err(e) if is_final(&e) => return Err(e),
                         Err(
@@ -276,7 +276,7 @@ impl Link {
                                 Kind::Timeout => round.silent.push(peer),
                                 _ => round.failed.push(peer),
                             }
-                            *lock(&tried) = e.to_string();
+                            *tried.lock() = e.to_string();
                         }
                     }
                 }
@@ -294,7 +294,7 @@ impl Link {
         match tokio::time::timeout(limit, asking).await {
             Ok(answer) => answer,
             Err(_) => Err(ClusterError::NoLeader {
-                reason: self.stranding().unwrap_or_else(|| lock(&tried).clone()),
+                reason: self.stranding().unwrap_or_else(|| tried.lock().clone()),
             }),
         }
     }
@@ -417,12 +417,12 @@ impl Link {
                                 return Ok(replies);
                             }
                             Ok(_) => {
-                                *lock(&reason) = format!("{} is no longer the leader", info.peer)
+                                *reason.lock() = format!("{} is no longer the leader", info.peer)
                             }
-                            Err(e) => *lock(&reason) = e.to_string(),
+                            Err(e) => *reason.lock() = e.to_string(),
                         }
                     }
-                    Err(e) => *lock(&reason) = e.to_string(),
+                    Err(e) => *reason.lock() = e.to_string(),
                 }
                 let _ = tokio::time::timeout(
                     RETRY_PAUSE,
@@ -434,7 +434,7 @@ impl Link {
         match tokio::time::timeout(limit, proposing).await {
             Ok(replies) => replies,
             Err(_) => Err(ClusterError::NoLeader {
-                reason: lock(&reason).clone(),
+                reason: reason.lock().clone(),
             }),
         }
     }

@@ -1,18 +1,15 @@
 //! Connections of a member to the masters: dials them, refreshes their addresses and the member's certificate. Masters
 //! send heartbeats with their current addresses to the leader.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{Link, Response, RpcRequest, RpcResponse};
 use crate::base::{NodeId, PeerId, backoff::Backoff, random};
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, MasterInfo};
 
 /// How often connections are checked.
@@ -57,19 +54,21 @@ pub async fn dial_masters(link: Arc<Link>) {
                     return;
                 }
                 // New addresses are tried at once.
-                let mut dials = lock(&dials);
+                let mut dials = dials.lock();
                 dials.values_mut().for_each(|d| (d.failures, d.next_ms) = (0, 0));
             }
         }
         let now = boot_ms();
         let masters = link.masters();
-        lock(&dials).retain(|peer, _| masters.iter().any(|m| m.peer == *peer));
+        dials
+            .lock()
+            .retain(|peer, _| masters.iter().any(|m| m.peer == *peer));
         for MasterInfo { peer, .. } in masters {
             if peer == link.peer || link.net.peers().is_connected(&peer) {
                 continue;
             }
             {
-                let mut dials = lock(&dials);
+                let mut dials = dials.lock();
                 let dial = dials.entry(peer).or_default();
                 if dial.under_way || dial.next_ms > now {
                     continue;
@@ -80,7 +79,7 @@ pub async fn dial_masters(link: Arc<Link>) {
             let dials = dials.clone();
             link.tasks.spawn("dial master", async move {
                 let reached = own.net.peers().connect_peer(peer, Vec::new()).await;
-                let mut dials = lock(&dials);
+                let mut dials = dials.lock();
                 let dial = dials.entry(peer).or_default();
                 dial.under_way = false;
                 dial.failures = if reached.is_ok() {

@@ -24,11 +24,12 @@ pub mod tables;
 pub mod worker_messages;
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +37,6 @@ use super::{
     local::{
         Dependencies,
         clock::Clock,
-        lock,
         member_file::{self, MemberFile, NextRole},
         metrics::ClusterMetrics,
         seen_leechers::SeenLeechers,
@@ -256,7 +256,7 @@ impl Link {
 
     /// Says so, with the remedy, if this member's join addresses lead to another cluster.
     pub(crate) fn stranding(&self) -> Option<String> {
-        let (_, other) = (*lock(&self.foreign_master))?;
+        let (_, other) = (*self.foreign_master.lock())?;
         let remedy = match self.role {
             Role::Master => "stop and wipe those masters, and run 'ipfs-kit cluster recover' here",
             _ => {
@@ -273,23 +273,23 @@ impl Link {
 
     /// The role that this node is switching to.
     pub fn next_role(&self) -> Option<NextRole> {
-        lock(&self.file).next.clone()
+        self.file.lock().next.clone()
     }
 
     /// Saves the role that this node is switching to.
     pub fn set_next_role(&self, next: Option<NextRole>) -> Result<(), ClusterError> {
-        let mut file = lock(&self.file);
+        let mut file = self.file.lock();
         file.next = next;
         member_file::save(self.repo.dir(), &file)
     }
 
     /// Whether this member has yet to see the cluster with all its copies.
     pub fn is_new(&self) -> bool {
-        lock(&self.file).is_new
+        self.file.lock().is_new
     }
 
     pub fn mark_settled(&self) -> Result<(), ClusterError> {
-        let mut file = lock(&self.file);
+        let mut file = self.file.lock();
         if self.removed.is_cancelled() {
             return Err(ClusterError::Stopped);
         }
@@ -301,13 +301,13 @@ impl Link {
     pub fn forget(&self) -> Result<(), ClusterError> {
         self.removed.cancel();
         // Held until the file is written, which serialises its writers.
-        let _file = lock(&self.file);
+        let _file = self.file.lock();
         member_file::remove(self.repo.dir())
     }
 
     /// Runs `write` unless the membership has ended, so that [`Link::forget`] leaves no file behind.
     pub fn while_member(&self, write: impl FnOnce()) {
-        let _file = lock(&self.file);
+        let _file = self.file.lock();
         if !self.removed.is_cancelled() {
             write();
         }
@@ -340,13 +340,13 @@ impl Link {
 
     /// This node's certificate.
     pub fn certificate(&self) -> Certificate {
-        lock(&self.file).certificate.clone()
+        self.file.lock().certificate.clone()
     }
 
     /// Verifies and saves a renewed certificate.
     pub fn renew(&self, certificate: Certificate) -> Result<(), ClusterError> {
         certificate.verify_shown_by(self.peer, &self.cluster, self.clock.now_ms())?;
-        let mut file = lock(&self.file);
+        let mut file = self.file.lock();
         if !self.removed.is_cancelled()
             && certificate.role == self.role
             && certificate.node == self.node
@@ -359,19 +359,21 @@ impl Link {
 
     /// The addresses that this node announces.
     pub fn own_addrs(&self) -> Vec<Multiaddr> {
-        lock(&self.outer).with(self.net.peers().announce_addrs())
+        self.outer.lock().with(self.net.peers().announce_addrs())
     }
 
     /// On masters: adds the address at which a master or worker sees this node to [`Link::own_addrs`].
     pub fn learn_own_addr(&self, member: &PeerId) {
         if let Some(seen) = self.net.peers().observed_by(member) {
-            lock(&self.outer).add(seen, &self.net.peers().announce_addrs());
+            self.outer
+                .lock()
+                .add(seen, &self.net.peers().announce_addrs());
         }
     }
 
     /// The known masters.
     pub fn masters(&self) -> Vec<MasterInfo> {
-        lock(&self.file).masters.clone()
+        self.file.lock().masters.clone()
     }
 
     /// Changes with the masters and their addresses.
@@ -402,7 +404,7 @@ impl Link {
         masters.sort_by_key(|m| m.peer);
         let gone: Vec<PeerId>;
         {
-            let mut file = lock(&self.file);
+            let mut file = self.file.lock();
             if masters.is_empty() || file.masters == masters || self.removed.is_cancelled() {
                 return;
             }
@@ -434,12 +436,12 @@ impl Link {
 
     /// Sets the leader that a master has named.
     pub fn set_leader(&self, leader: Option<PeerId>) {
-        *lock(&self.leader) = leader;
+        *self.leader.lock() = leader;
     }
 
     /// Forgets the leader if it is `peer`, which has failed.
     pub fn forget_leader(&self, peer: PeerId) {
-        lock(&self.leader).take_if(|leader| *leader == peer);
+        self.leader.lock().take_if(|leader| *leader == peer);
     }
 
     /// Takes the word of `from` that `leader` was elected, if both are known masters.
@@ -449,11 +451,13 @@ impl Link {
             .iter()
             .all(|peer| masters.iter().any(|master| master.peer == *peer))
         {
-            if let Some(former) = lock(&self.leader)
+            if let Some(former) = self
+                .leader
+                .lock()
                 .replace(leader)
                 .filter(|former| *former != leader)
             {
-                *lock(&self.former_leader) = Some(former);
+                *self.former_leader.lock() = Some(former);
             }
             self.elected.send_replace(Some(leader));
         }
@@ -479,7 +483,7 @@ impl Link {
                 .leader_info
                 .as_ref()
                 .map(|info| info.peer),
-            None => *lock(&self.leader),
+            None => *self.leader.lock(),
         }
     }
 }

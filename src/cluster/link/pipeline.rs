@@ -3,14 +3,11 @@
 //! The caller shows its certificate once. Requests carry a number, and responses return in any order. Masters without
 //! this protocol get a stream for each call, see [`rpc`](crate::cluster::link::rpc).
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::{AsyncReadExt, StreamExt, TryStreamExt, stream::FuturesUnordered};
 use libp2p::swarm::ConnectionId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -20,10 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES};
 use crate::base::{Kind, PeerId, frame};
-use crate::cluster::local::{
-    lock,
-    peer_limits::{PeerLimits, Permit},
-};
+use crate::cluster::local::peer_limits::{PeerLimits, Permit};
 use crate::cluster::model::{Certificate, ClusterError, spec::MAX_SPEC_BYTES};
 use crate::cluster::state::{Command, FEATURE_LEVEL, Request};
 use crate::net::{Class, Inbound, Net, NetError, Stream};
@@ -102,7 +96,7 @@ impl Pipelines {
             Ok(None) => Err(NetError::Closed { peer }.into()),
             Err(_) => {
                 // The connection may be dead: later calls open another stream.
-                lock(&self.0).retain(|_, open| !open.same_channel(&queue));
+                self.0.lock().retain(|_, open| !open.same_channel(&queue));
                 Err(ClusterError::Timeout {
                     what: format!("an answer of {peer}"),
                     limit,
@@ -112,7 +106,7 @@ impl Pipelines {
     }
 
     fn queue(&self, link: &Link, peer: PeerId) -> mpsc::Sender<Queued> {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         let route = (peer, link.net.streams().latest(&peer, Class::Control));
         // A stream on a former route ends with its last call.
         open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
@@ -162,12 +156,12 @@ async fn drive(
     let requests =
         tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
             next += 1;
-            lock(&waiting).insert(next, responder);
+            waiting.lock().insert(next, responder);
             (next, request)
         });
     let receiving = frame::read_all(reader, MAX_ANSWER_BYTES).try_for_each(
         |(number, response): (u64, RpcResponse)| {
-            if let Some(responder) = lock(&waiting).remove(&number) {
+            if let Some(responder) = waiting.lock().remove(&number) {
                 // The caller may have given up.
                 let _ = responder.send(Some(response));
             }

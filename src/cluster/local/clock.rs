@@ -1,10 +1,8 @@
 //! The cluster's time on this node, by the rules of [`clocks`](crate::cluster::model::clocks).
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::boot_ms;
@@ -44,10 +42,7 @@ impl Default for Clock {
 impl Clock {
     pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
         // No code panics while it holds this.
-        self.inner
-            .clocks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.clocks.lock()
     }
 
     pub(crate) fn now(&self) -> LocalTime {

@@ -11,8 +11,9 @@ pub mod privacy_marks;
 pub mod resources;
 pub mod seen_leechers;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::model::timing::Timing;
@@ -23,11 +24,6 @@ use clock::Clock;
 use member_values::MemberValues;
 use metrics::ClusterMetrics;
 use options::DataPlane;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these, and a poisoned value would be consistent all the same.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Milliseconds since boot.
 pub fn boot_ms() -> u64 {

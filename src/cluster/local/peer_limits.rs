@@ -3,10 +3,9 @@
 //! Any peer can open hundreds of idle streams. So each unauthenticated peer has a limit, all of them together have
 //! another, and members in the applied state depend on neither: each has its own.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::PeerId;
 
@@ -51,7 +50,7 @@ impl PeerLimits {
 
     fn in_use(&self) -> MutexGuard<'_, InUse> {
         // No code panics while it holds this.
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_use.lock()
     }
 
     /// A permit for `peer`, unless its limit is reached.

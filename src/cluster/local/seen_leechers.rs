@@ -1,10 +1,11 @@
 //! The leechers that have lately shown this master their certificates. The log does not list leechers.
 
-use std::{collections::HashMap, sync::Mutex};
+use std::collections::HashMap;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::{boot_ms, lock};
+use super::boot_ms;
 use crate::base::PeerId;
 
 /// A further leecher displaces the one that was not seen for the longest time.
@@ -28,7 +29,7 @@ pub struct SeenLeechers {
 impl SeenLeechers {
     /// Records a leecher whose certificate was verified.
     pub fn note(&self, peer: PeerId, expires_ms: u64) {
-        let mut sightings = lock(&self.sightings);
+        let mut sightings = self.sightings.lock();
         let seen_ms = boot_ms();
         if let Some(known) = sightings.get_mut(&peer) {
             *known = Sighting {
@@ -56,7 +57,7 @@ impl SeenLeechers {
     }
 
     pub fn forget(&self, peer: &PeerId) {
-        lock(&self.sightings).remove(peer);
+        self.sightings.lock().remove(peer);
     }
 
     /// Changes when a leecher is added.
@@ -70,7 +71,7 @@ impl SeenLeechers {
         now_ms: u64,
         is_connected: impl Fn(&PeerId) -> bool,
     ) -> Vec<(PeerId, u64)> {
-        let mut sightings = lock(&self.sightings);
+        let mut sightings = self.sightings.lock();
         let boot_ms = boot_ms();
         sightings.retain(|peer, sighting| {
             if is_connected(peer) {

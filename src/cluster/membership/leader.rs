@@ -1,17 +1,14 @@
 //! The leader's view of the members, and its duties for them.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::detector::{FailureDetector, HealthChange, MemberHealth};
 use crate::base::NodeId;
 use crate::cluster::link::Link;
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{MasterInfo, Member, MemberState};
 use crate::cluster::raft::Raft;
 use crate::cluster::state::{Command, Event};
@@ -58,7 +55,7 @@ impl Members {
     }
 
     pub fn heard(&self) -> MutexGuard<'_, Heard> {
-        lock(&self.heard)
+        self.heard.lock()
     }
 
     /// A member's health, on the leader.

@@ -7,23 +7,21 @@ use std::{
     collections::HashMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::oneshot, time::timeout};
 
 use super::admission;
 use crate::base::{PeerId, frame};
 use crate::cluster::link::{Link, RpcResponse, rpc};
-use crate::cluster::local::{
-    lock,
-    peer_limits::{PeerLimits, Permit},
-};
+use crate::cluster::local::peer_limits::{PeerLimits, Permit};
 use crate::cluster::model::{Certificate, ClusterError};
 use crate::net::{Class, Inbound, Stream};
 
@@ -125,7 +123,7 @@ pub async fn serve(link: Arc<Link>) {
 
 impl Relay {
     fn waiting(&self) -> MutexGuard<'_, HashMap<End, Handover>> {
-        lock(&self.waiting)
+        self.waiting.lock()
     }
 
     async fn admit(

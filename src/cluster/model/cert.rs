@@ -1,12 +1,9 @@
 //! Sans-IO: the cluster's key, and the membership certificates that it signs.
 
-use std::{
-    fmt,
-    num::NonZeroUsize,
-    sync::{LazyLock, Mutex, PoisonError},
-};
+use std::{fmt, num::NonZeroUsize, sync::LazyLock};
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::base::{Keypair, NodeId, PeerId, Role, cbor};
@@ -181,7 +178,7 @@ impl Certificate {
             peer: self.peer,
             why,
         };
-        let verified = || VERIFIED.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = || VERIFIED.lock();
         if verified().get(&self.peer) != Some(self) {
             if !signed_by(&self.cluster_key, &self.message(), &self.signature) {
                 return Err(forged("the signature is not by the cluster's key"));

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use super::Replicator;
 use crate::base::{Cid, time};
-use crate::cluster::local::{lock, options::DataPlane};
+use crate::cluster::local::options::DataPlane;
 use crate::cluster::state::PinId;
 
 /// The wait after damage was found, because more tends to follow.
@@ -47,7 +47,7 @@ pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -
     loop {
         tokio::time::sleep(pause).await;
         let began = time::now();
-        let damaged = lock(&member.replicas).damaged();
+        let damaged = member.replicas.lock().damaged();
         if damaged.is_empty() {
             return damaged;
         }

@@ -3,9 +3,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{PinTracker, Replicator, holds::ask_members};
 use crate::base::{Cid, Kind, PeerId};
@@ -13,7 +15,7 @@ use crate::cluster::link::{
     Link, RpcRequest,
     hold_messages::{HoldsRequest, HoldsResponse},
 };
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Certificate, ClusterError, refused};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
@@ -39,7 +41,7 @@ impl MemberBuckets {
     /// Leechers hold no copies, and their number has no limit.
     pub fn record(&self, from: &Certificate, buckets: &[String]) {
         if from.node.is_some() {
-            lock(&self.0).insert(
+            self.0.lock().insert(
                 from.peer,
                 Report {
                     at_ms: boot_ms(),
@@ -54,7 +56,8 @@ impl MemberBuckets {
     }
 
     pub fn has_tier(&self, member: &PeerId) -> bool {
-        lock(&self.0)
+        self.0
+            .lock()
             .get(member)
             .is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
     }
@@ -74,7 +77,7 @@ impl MemberBuckets {
 
     fn current(&self) -> MutexGuard<'_, BTreeMap<PeerId, Report>> {
         let now_ms = boot_ms();
-        let mut reports = lock(&self.0);
+        let mut reports = self.0.lock();
         reports.retain(|_, report| now_ms < report.at_ms + LIFETIME_MS);
         reports
     }

@@ -40,7 +40,9 @@ pub mod space;
 pub mod status;
 pub mod superseded;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::{link::Link, local::options::DataPlane, membership::Members, raft::Raft};
 

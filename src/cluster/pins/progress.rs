@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{
@@ -24,7 +25,6 @@ use crate::cluster::link::{
     catalog_messages::Site,
     pin_messages::{HeldGroups, KEEPS_REST, ReplicaReport},
 };
-use crate::cluster::local::lock;
 use crate::cluster::model::{
     Member,
     resources::{DiskHistory, MemberResources},
@@ -80,12 +80,12 @@ impl Progress {
     }
 
     pub(super) fn origins(&self) -> MutexGuard<'_, Origins> {
-        lock(&self.origins)
+        self.origins.lock()
     }
 
     /// The members that were allowed to leave lately, with the time since boot. The log may not have their removal yet.
     pub(super) fn departures(&self, now_ms: u64) -> MutexGuard<'_, HashMap<NodeId, u64>> {
-        let mut departures = lock(&self.departures);
+        let mut departures = self.departures.lock();
         departures.retain(|_, at| now_ms.saturating_sub(*at) < DEPARTURE_MS);
         departures
     }
@@ -93,18 +93,21 @@ impl Progress {
     /// Has all members try failed copies again.
     pub fn retry(&self) {
         self.groups.send_modify(|groups| groups.retries += 1);
-        lock(&self.reporters)
+        self.reporters
+            .lock()
             .values()
             .for_each(|reporter| reporter.changes.send_replace(()));
     }
 
     pub(super) fn sites(&self) -> MutexGuard<'_, BTreeMap<NodeId, Site>> {
-        lock(&self.sites)
+        self.sites.lock()
     }
 
     /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it nothing.
     pub(super) async fn wait_for(&self, node: NodeId, wanted: impl Fn(HeldGroups) -> bool) {
-        let mut changes = lock(&self.reporters)
+        let mut changes = self
+            .reporters
+            .lock()
             .entry(node)
             .or_default()
             .changes
@@ -118,7 +121,7 @@ impl Progress {
     }
 
     pub(super) fn wake(&self, affected: &Affected) {
-        let reporters = lock(&self.reporters);
+        let reporters = self.reporters.lock();
         affected
             .iter()
             .filter_map(|node| reporters.get(node))
@@ -127,12 +130,13 @@ impl Progress {
 
     /// Notes the feature level of a member's build.
     pub(super) fn note_level(&self, node: NodeId, level: u32) {
-        lock(&self.reporters).entry(node).or_default().level = level;
+        self.reporters.lock().entry(node).or_default().level = level;
     }
 
     /// `None` until the member has reported to this master.
     pub(super) fn level(&self, node: NodeId) -> Option<u32> {
-        lock(&self.reporters)
+        self.reporters
+            .lock()
             .get(&node)
             .map(|reporter| reporter.level)
     }
@@ -144,8 +148,10 @@ impl Progress {
 
     /// Forgets old reports, and all about former members.
     pub(super) fn prune(&self, is_member: impl Fn(NodeId) -> bool, now_ms: u64) {
-        lock(&self.reports).retain(|_, (at, _)| now_ms.saturating_sub(*at) < VALID_MS);
-        lock(&self.reporters).retain(|node, _| is_member(*node));
+        self.reports
+            .lock()
+            .retain(|_, (at, _)| now_ms.saturating_sub(*at) < VALID_MS);
+        self.reporters.lock().retain(|node, _| is_member(*node));
     }
 
     /// Takes a member's report.
@@ -155,7 +161,7 @@ impl Progress {
         report.failed.sort_unstable();
         report.groups.sort_unstable_by_key(|held| held.group);
 
-        let mut reporters = lock(&self.reporters);
+        let mut reporters = self.reporters.lock();
         let reporter = reporters.entry(node).or_default();
         reporter.disk.add(report.resources.disk_free, now_ms);
         if report.full {
@@ -167,13 +173,13 @@ impl Progress {
             && self.reported(node, now_ms).is_some_and(|last| {
                 last.open == 0 && last.groups == report.groups && last.unlisted == report.unlisted
             });
-        lock(&self.reports).insert(node, (now_ms, Arc::new(report)));
+        self.reports.lock().insert(node, (now_ms, Arc::new(report)));
         self.has_news.fetch_or(!is_repeated, Ordering::SeqCst);
     }
 
     /// A member's last report, if it is recent.
     pub fn reported(&self, node: NodeId, now_ms: u64) -> Option<Arc<ReplicaReport>> {
-        let reports = lock(&self.reports);
+        let reports = self.reports.lock();
         reports
             .get(&node)
             .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
@@ -186,7 +192,9 @@ impl Progress {
                       peer, node, role, ..
                   }: &Member| {
             let resources = self.reported(*node, now_ms)?.resources;
-            let disk_trend = lock(&self.reporters)
+            let disk_trend = self
+                .reporters
+                .lock()
                 .get(node)
                 .and_then(|reporter| reporter.disk.per_hour());
             Some(MemberResources {
@@ -204,7 +212,7 @@ impl Progress {
     /// another holder is leaving, which is dropped before it and has no copy to lose.
     pub fn unavailable(&self, members: &BTreeMap<NodeId, Fitness>, now_ms: u64) -> BTreeSet<PinId> {
         let groups = self.groups.borrow();
-        let reports = lock(&self.reports);
+        let reports = self.reports.lock();
         let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
         for (node, (_, report)) in reports
             .iter()
@@ -231,7 +239,7 @@ impl Progress {
     /// Tells for each subgroup which members have every pin of it.
     pub fn complete(&self, now_ms: u64) -> Reports {
         let groups = self.groups.borrow().clone();
-        let all = lock(&self.reports);
+        let all = self.reports.lock();
         let recent = all
             .iter()
             .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS);
@@ -286,7 +294,9 @@ impl Progress {
     /// The pins that some member lists as missing or failed.
     pub(super) fn open_pins(&self, now_ms: u64) -> BTreeSet<PinId> {
         let mut open = BTreeSet::new();
-        for (_, report) in lock(&self.reports)
+        for (_, report) in self
+            .reports
+            .lock()
             .values()
             .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
         {
@@ -303,7 +313,9 @@ impl Progress {
                 .full_ms
                 .is_some_and(|at| now_ms.saturating_sub(at) < SCARCE_MS)
         };
-        let scarce: Vec<NodeId> = lock(&self.reporters)
+        let scarce: Vec<NodeId> = self
+            .reporters
+            .lock()
             .iter()
             .filter(|(_, reporter)| was_full(reporter))
             .map(|(node, _)| *node)

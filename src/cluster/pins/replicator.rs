@@ -19,7 +19,7 @@ use crate::cluster::link::{
     pin_messages::{GroupVersion, HeldGroups, PAGE, ReplicaReport},
     unexpected,
 };
-use crate::cluster::local::{boot_ms, lock, options::CopyError, resources};
+use crate::cluster::local::{boot_ms, options::CopyError, resources};
 use crate::cluster::model::ClusterError;
 use crate::cluster::pins::parts::copying::{self, Wanted};
 use crate::cluster::state::{PinId, group::Group};
@@ -111,12 +111,16 @@ impl Copies {
             if let Some(Err(CopyError { reason, .. })) = &result {
                 tracing::debug!(%pin, reason, "a pin could not be copied yet");
             }
-            if lock(&member.replicas).done(&pin, result, boot_ms(), random::fraction()) {
+            if member
+                .replicas
+                .lock()
+                .done(&pin, result, boot_ms(), random::fraction())
+            {
                 unwanted.push(pin);
             }
         }
         drop_copies(member, &mut unwanted).await;
-        let mut replicas = lock(&member.replicas);
+        let mut replicas = member.replicas.lock();
         self.aborts
             .iter()
             .filter(|(pin, _)| replicas.is_needless(pin))
@@ -141,7 +145,7 @@ impl Copies {
     /// Aborts the copies that have to make way for others.
     async fn preempt(&mut self, member: &Replicator) {
         let (pins, roots): (Vec<_>, Vec<_>) = {
-            let replicas = lock(&member.replicas);
+            let replicas = member.replicas.lock();
             replicas
                 .roots(replicas.queue.searching())
                 .into_iter()
@@ -149,7 +153,7 @@ impl Copies {
                 .unzip()
         };
         let stored = self.during(probe::stored(&member.link.repo, &roots)).await;
-        let queue = &mut lock(&member.replicas).queue;
+        let queue = &mut member.replicas.lock().queue;
         pins.into_iter()
             .zip(stored)
             .filter(|(_, stored)| *stored)
@@ -174,7 +178,7 @@ impl Copies {
 
 /// Copies pins until the membership ends.
 pub async fn run(member: Arc<Replicator>) {
-    let replicas = || lock(&member.replicas);
+    let replicas = || member.replicas.lock();
     replicas().orphans = kept_groups(&member).await;
     let mut copies = Copies::default();
     let mut probing = FuturesUnordered::new();
@@ -278,7 +282,7 @@ async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool
         if let Some(pin) = pin_of(&owner)
             && !member.data.kept(owner).await.is_empty()
         {
-            lock(&member.replicas).add_damaged(pin, cid);
+            member.replicas.lock().add_damaged(pin, cid);
             copies += 1;
         }
     }
@@ -293,7 +297,7 @@ async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool
 
 /// Reports to the leader and asks for this member's groups; the answer waits for a change.
 fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
-    let (member, report) = (member.clone(), lock(&member.replicas).report());
+    let (member, report) = (member.clone(), member.replicas.lock().report());
     Box::pin(async move {
         let resources = resources::usable(&member.link.repo, member.link.metrics.attempts());
         let mut unreached = member.link.candidates(None);
@@ -328,7 +332,7 @@ async fn follow(
         .during(space::adopt_log(&member.link, held.log))
         .await?;
     member.data.set_copy_rate(held.copy_rate);
-    let replicas = || lock(&member.replicas);
+    let replicas = || member.replicas.lock();
     if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
         replicas().queue.retry_now();
     }
@@ -423,7 +427,7 @@ async fn follow(
 async fn drop_copies(member: &Replicator, pins: &mut Vec<PinId>) {
     for part in std::mem::take(pins).chunks(PARALLEL_DROPS) {
         join_all(part.iter().map(|pin| member.data.drop_copy(owner(pin)))).await;
-        lock(&member.replicas).retry_full();
+        member.replicas.lock().retry_full();
     }
 }
 
@@ -445,10 +449,10 @@ async fn read_group(
     version: u64,
 ) -> Result<GroupChanges, ClusterError> {
     let kept = kept(member, of).await;
-    let since = lock(&member.replicas).groups.get(&of).copied().unwrap_or(0);
+    let since = member.replicas.lock().groups.get(&of).copied().unwrap_or(0);
     let (mut pins, scanned) = read_pins(member, of, since, version).await?;
     let known: BTreeSet<PinId> = kept
-        .union(&lock(&member.replicas).missing_in(of))
+        .union(&member.replicas.lock().missing_in(of))
         .copied()
         .collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
@@ -462,7 +466,7 @@ async fn read_group(
     }
     pins.retain(|pin, _| !known.contains(pin));
 
-    let may_have_orphans = lock(&member.replicas).orphans.contains(&of);
+    let may_have_orphans = member.replicas.lock().orphans.contains(&of);
     let needed = if may_have_orphans {
         shares::needed(&member.link, &removed).await?
     } else {

@@ -1,12 +1,10 @@
 //! The leader's memory of the links that the cluster's gateways have shown, by which one serves a block that another
 //! has named. They are hints: any member may report them, and a gateway checks each against the blocks.
 
-use std::{
-    num::NonZeroUsize,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{num::NonZeroUsize, sync::Arc};
 
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::Cid;
 
@@ -43,6 +41,6 @@ impl ShownLinks {
     }
 
     fn parents(&self) -> MutexGuard<'_, LruCache<Cid, Arc<Cid>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

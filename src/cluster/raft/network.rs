@@ -6,7 +6,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll},
@@ -28,6 +28,7 @@ use openraft::{
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use serde_bytes::ByteBuf;
 use tokio::{sync::watch, time::timeout};
 
@@ -104,7 +105,7 @@ pub(crate) struct NetworkClient {
 type IdleConn = Mutex<Option<Conn>>;
 
 fn idle(conn: &mut IdleConn) -> &mut Option<Conn> {
-    conn.get_mut().unwrap_or_else(PoisonError::into_inner)
+    conn.get_mut()
 }
 
 struct Conn {

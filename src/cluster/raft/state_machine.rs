@@ -1,16 +1,13 @@
 //! openraft's state machine over a key-value store: applies entries in batches, returns replies, publishes events.
 
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{io, path::Path, sync::Arc};
 
 use futures::{Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StoredMembership,
     storage::RaftStateMachine,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
@@ -149,22 +146,16 @@ impl StateMachine {
 
     /// The last applied entry and membership.
     pub fn applied_record(&self) -> Applied {
-        self.applied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.applied.lock().clone()
     }
 
     fn set_applied(&self, applied: Applied) {
-        *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = applied;
+        *self.applied.lock() = applied;
     }
 
     /// The last entry applied.
     pub fn applied(&self) -> Option<LogIdOf> {
-        self.applied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .last
+        self.applied.lock().last
     }
 
     /// The last entry in the current snapshot.
@@ -179,7 +170,7 @@ impl StateMachine {
 
     /// The sizes of the applied entries.
     pub fn sizes(&self) -> MutexGuard<'_, LogSizes> {
-        self.sizes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sizes.lock()
     }
 
     fn snapshot_of(&self, meta: SnapshotMetaOf, content: Option<SnapshotContent>) -> SnapshotOf {

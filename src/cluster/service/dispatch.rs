@@ -14,7 +14,7 @@ use crate::cluster::link::{
     server::MAX_WAIT_MS,
     tables, unexpected,
 };
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::membership::{admission, facts, introduction, leechers, manage, readmission};
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::pins;
@@ -166,7 +166,7 @@ impl Services {
                     .await
             }
             RpcRequest::Copies(CopiesRequest::States(pins)) => Ok(RpcResponse::Copies(
-                CopiesResponse::States(lock(&self.replicator.replicas).states(&pins)),
+                CopiesResponse::States(self.replicator.replicas.lock().states(&pins)),
             )),
             RpcRequest::Space(request) => {
                 let tracker = self.master.as_ref().map(|master| &*master.pins);

@@ -5,8 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     Event, MAX_MEMBERS, StateError,
@@ -44,7 +46,7 @@ impl<K, V> Default for CachedTable<K, V> {
 
 impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
     fn rows(&self) -> MutexGuard<'_, Rows<K, V>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn read(

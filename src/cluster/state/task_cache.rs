@@ -4,10 +4,9 @@
 //! A cached row is used only if its bytes equal the stored ones, so nothing has to be invalidated: neither after a
 //! snapshot, nor between applying an entry and its commit. The id stands for the spec, whose hash it is.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{fmt, sync::Arc};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{
     error::StateError,
@@ -43,7 +42,7 @@ impl TaskCache {
         let slot = self
             .0
             .get(usize::from(u16::from_be_bytes([id.0[0], id.0[1]])) % SLOTS)?;
-        Some(slot.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(slot.lock())
     }
 
     /// Encodes a row that is about to be written, and caches it.

@@ -1,10 +1,9 @@
 //! A queue that joins concurrent submissions into batches. A single one passes without delay.
 
-use std::{sync::Mutex, time::Duration};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-
-use crate::cluster::local::lock;
 
 /// So many items at once are load. One task has two receipts.
 pub(super) const LOAD: usize = 3;
@@ -44,7 +43,9 @@ impl<T, A> Queue<T, A> {
 
     /// The receiving end, which pauses for `linger` after concurrent submissions.
     pub fn batches(&self, linger: Duration) -> Batches<T, A> {
-        let receiver = lock(&self.receiver)
+        let receiver = self
+            .receiver
+            .lock()
             .take()
             .expect("a membership starts one reader");
         Batches {

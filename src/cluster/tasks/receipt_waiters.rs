@@ -1,12 +1,13 @@
 //! Lets submitters wait for the receipts of their tasks.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
 
 use super::{
     receipt_cache::{ReceiptCache, TaskReceipts},
     signals::TaskSignals,
 };
-use crate::cluster::local::lock;
 use crate::cluster::model::{Receipt, TaskId, refusal::RefusalBody};
 
 #[allow(deprecated)]
@@ -28,7 +29,7 @@ impl ReceiptWaiters {
     /// Stores a verified receipt and wakes the waiters.
     pub fn note(&self, receipt: Receipt) {
         let task = receipt.body.task();
-        let new = lock(&self.cache).note(receipt);
+        let new = self.cache.lock().note(receipt);
         if new {
             self.changes.wake(&task);
         }
@@ -37,7 +38,7 @@ impl ReceiptWaiters {
     /// Stores a verified refusal and wakes the waiters.
     pub(crate) fn note_refusal(&self, refusal: RefusalBody) {
         let task = refusal.task;
-        let mut refusals = lock(&self.refusals);
+        let mut refusals = self.refusals.lock();
         refusals.push_front(refusal);
         refusals.truncate(MAX_REFUSALS);
         self.changes.wake(&task);
@@ -45,7 +46,8 @@ impl ReceiptWaiters {
 
     /// The latest refusal of a task.
     pub(crate) fn refusal(&self, task: &TaskId) -> Option<RefusalBody> {
-        lock(&self.refusals)
+        self.refusals
+            .lock()
             .iter()
             .find(|refusal| refusal.task == *task)
             .cloned()
@@ -53,7 +55,7 @@ impl ReceiptWaiters {
 
     /// The receipts of a task that have arrived.
     pub fn get(&self, task: &TaskId) -> TaskReceipts {
-        lock(&self.cache).get(task)
+        self.cache.lock().get(task)
     }
 
     /// Waits until `pick` returns a value for a task's receipts.

@@ -1,13 +1,11 @@
 //! Wakes the callers that wait for one task, and not those of all other tasks.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard},
-};
+use std::collections::HashMap;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::cluster::{local::lock, model::TaskId};
+use crate::cluster::model::TaskId;
 
 /// A channel for each task that has subscribers.
 #[derive(Default)]
@@ -23,7 +21,7 @@ pub struct Subscription<'a> {
 
 impl TaskSignals {
     fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, watch::Sender<()>>> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     pub fn subscribe(&self, task: TaskId) -> Subscription<'_> {

@@ -19,7 +19,7 @@ impl FailingKv {
     /// Commits wait until the returned guard is dropped.
     fn stall(&self) -> watch::Sender<()> {
         let (guard, stall) = watch::channel(());
-        *self.stall.lock().unwrap() = Some(stall);
+        *self.stall.lock() = Some(stall);
         guard
     }
 
@@ -57,7 +57,7 @@ impl Kv for FailingKv {
 
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
         self.commits.fetch_add(1, Ordering::SeqCst);
-        let stall = self.stall.lock().unwrap().clone();
+        let stall = self.stall.lock().clone();
         if let Some(mut stall) = stall {
             futures::executor::block_on(stall.changed()).unwrap_err();
         }

@@ -136,7 +136,7 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
         .pin_add((0..1_000).map(cid).collect())
         .await
         .unwrap();
-    let copied = || worker.data.copies.lock().unwrap().len();
+    let copied = || worker.data.copies.lock().len();
     let early = poll("some are copied", async || {
         Some(copied()).filter(|copies| *copies >= 100)
     })

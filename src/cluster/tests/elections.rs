@@ -94,7 +94,7 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let link = &contexts[0];
     let order = [second, third, first].map(|master| master.net.local_peer());
     assert_eq!(link.candidates(None), order);
-    *link.former_leader.lock().unwrap() = Some(order[1]);
+    *link.former_leader.lock() = Some(order[1]);
     assert_eq!(link.candidates(None), [order[0], order[2], order[1]]);
     // Only masters are believed, and only about masters.
     let forged = link
@@ -184,7 +184,7 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
     // The orders are second, third, first, and then first, second, third.
     for (leader, former, breaks) in [(second, first, false), (first, third, true)] {
         link.set_leader(Some(leader.net.local_peer()));
-        *link.former_leader.lock().unwrap() = Some(former.net.local_peer());
+        *link.former_leader.lock() = Some(former.net.local_peer());
         let serving = async {
             if breaks {
                 drop(request_from(&leecher, &mut at_leader, "alerts").await);

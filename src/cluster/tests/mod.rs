@@ -192,8 +192,8 @@ impl DataPlane for CountingDataPlane {
         }
         let broken = self.broken.load(Ordering::SeqCst) || cid.codec() == UNAVAILABLE_CODEC;
         if !broken {
-            self.incomplete.lock().unwrap().remove(&owner);
-            self.copies.lock().unwrap().insert(owner, cid);
+            self.incomplete.lock().remove(&owner);
+            self.copies.lock().insert(owner, cid);
         }
         Box::pin(async move {
             if broken {
@@ -219,11 +219,11 @@ impl DataPlane for CountingDataPlane {
     }
 
     fn hint(&self, cid: Cid, holder: PeerId) {
-        self.hints.lock().unwrap().insert(cid, holder);
+        self.hints.lock().insert(cid, holder);
     }
 
     fn drop_copy(&self, owner: String) -> BoxFuture<'static, ()> {
-        self.copies.lock().unwrap().remove(&owner);
+        self.copies.lock().remove(&owner);
         Box::pin(async {})
     }
 
@@ -233,7 +233,7 @@ impl DataPlane for CountingDataPlane {
     }
 
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
-        let copies = self.copies.lock().unwrap();
+        let copies = self.copies.lock();
         let kept = copies
             .keys()
             .filter(|owner| owner.starts_with(&prefix))
@@ -243,7 +243,7 @@ impl DataPlane for CountingDataPlane {
     }
 
     fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
-        let mut found = self.incomplete.lock().unwrap().clone();
+        let mut found = self.incomplete.lock().clone();
         found.retain(|owner, _| owner.starts_with(&prefix));
         Box::pin(async { found.into_iter().collect() })
     }

@@ -259,7 +259,7 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         .await
         .unwrap();
     poll("the copies have moved", async || {
-        former.data.copies.lock().unwrap().is_empty().then_some(())
+        former.data.copies.lock().is_empty().then_some(())
     })
     .await;
     former.stop().await;

@@ -42,12 +42,7 @@ pub(super) async fn drained_founder() -> Node {
 }
 
 pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
-    node.data
-        .copies
-        .lock()
-        .unwrap()
-        .values()
-        .any(|cid| cid == pin)
+    node.data.copies.lock().values().any(|cid| cid == pin)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +68,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
     let two = |status: &PinStatus| status.complete() == 2 && status.replicas.len() == 2;
     copied(&master, &pins, "two copies", two).await;
     poll("the master's copies are gone", async || {
-        master.data.copies.lock().unwrap().is_empty().then_some(())
+        master.data.copies.lock().is_empty().then_some(())
     })
     .await;
     // The first two had everything before the third came.
@@ -81,7 +76,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
         let of = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
         let spread = workers
             .iter()
-            .all(|worker| !worker.data.copies.lock().unwrap().is_empty());
+            .all(|worker| !worker.data.copies.lock().is_empty());
         (spread && pins.iter().all(|pin| of(pin) == 2)).then_some(())
     })
     .await;
@@ -150,7 +145,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
     };
     copied(&leecher, &pins, "two copies elsewhere", elsewhere).await;
     poll("it has dropped them", async || {
-        gone.data.copies.lock().unwrap().is_empty().then_some(())
+        gone.data.copies.lock().is_empty().then_some(())
     })
     .await;
 
@@ -295,16 +290,10 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
         holds(&worker, &cid(1)).then_some(())
     })
     .await;
-    *worker.data.incomplete.lock().unwrap() = worker.data.copies.lock().unwrap().clone();
+    *worker.data.incomplete.lock() = worker.data.copies.lock().clone();
     master.cluster.retry_pins().await.unwrap();
     poll("it is copied again", async || {
-        worker
-            .data
-            .incomplete
-            .lock()
-            .unwrap()
-            .is_empty()
-            .then_some(())
+        worker.data.incomplete.lock().is_empty().then_some(())
     })
     .await;
     stop_all([worker, master]).await;
@@ -721,7 +710,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     poll("no copy", async || {
         workers
             .iter()
-            .all(|worker| worker.data.copies.lock().unwrap().is_empty())
+            .all(|worker| worker.data.copies.lock().is_empty())
             .then_some(())
     })
     .await;
@@ -864,7 +853,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
         expected.keys().all(|cid| holds(&copier, cid)).then_some(())
     })
     .await;
-    assert_eq!(*copier.data.hints.lock().unwrap(), expected);
+    assert_eq!(*copier.data.hints.lock(), expected);
     stop_all([copier, maker, follower, leader]).await;
 }
 
@@ -882,6 +871,6 @@ async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_
     copied(&master, &[pin], "the worker's copy", only_there).await;
     let copier = Node::joined(&master, Role::Worker).await;
     poll("a second copy", async || holds(&copier, &pin).then_some(())).await;
-    assert_eq!(*copier.data.hints.lock().unwrap(), [(pin, peer)].into());
+    assert_eq!(*copier.data.hints.lock(), [(pin, peer)].into());
     stop_all([copier, holder, master]).await;
 }

@@ -6,13 +6,14 @@
 use std::{
     num::NonZeroUsize,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::Mutex;
 
 use super::BlockSource;
 use crate::{
@@ -219,10 +220,7 @@ impl BlockSource {
             exchange.session_of(&place.root, self.request.clone())
         };
 
-        let mut sessions = member
-            .sessions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = member.sessions.lock();
         sessions
             .get_or_insert_with(|| LruCache::sparse(MAX_SESSIONS))
             .get_or_insert(place.root, open)

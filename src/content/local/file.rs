@@ -4,10 +4,10 @@ use std::{
     fs::File,
     io::{self, Read, Seek, SeekFrom},
     os::unix::fs::OpenOptionsExt,
-    sync::{Mutex, PoisonError},
 };
 
 use bytes::{Buf, BufMut, Bytes};
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
 use super::scan::{LocalFile, Scan, Stamp};
@@ -74,8 +74,7 @@ pub(crate) fn hash_missing(
     let failure = std::sync::OnceLock::new();
     let work = || {
         while failure.get().is_none() {
-            let Some((file, place)) = gaps.lock().unwrap_or_else(PoisonError::into_inner).next()
-            else {
+            let Some((file, place)) = gaps.lock().next() else {
                 return;
             };
             match file.hash(options, on_read) {

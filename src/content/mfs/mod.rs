@@ -17,13 +17,10 @@ mod tests;
 mod working_tree;
 mod write;
 
-use std::{
-    collections::HashSet,
-    num::NonZeroUsize,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashSet, num::NonZeroUsize, sync::Arc};
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
 
 pub use error::MfsError;
@@ -82,7 +79,7 @@ impl TreeState {
     }
 
     fn set(&self, roots: Roots) {
-        *self.roots.lock().unwrap_or_else(PoisonError::into_inner) = Some(roots);
+        *self.roots.lock() = Some(roots);
     }
 }
 
@@ -125,11 +122,7 @@ impl Mfs {
     }
 
     fn roots(&self) -> Result<Roots, ContentError> {
-        let mut roots = self
-            .state()
-            .roots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut roots = self.state().roots.lock();
         if let Some(roots) = *roots {
             return Ok(roots);
         }
@@ -220,11 +213,7 @@ impl Mfs {
             source
         };
         let mut tree = WorkingTree::new(source, ImportParams::default(), roots.current);
-        let measured = self
-            .state()
-            .measured
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let measured = self.state().measured.lock();
         tree.measured
             .extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
         drop(measured);
@@ -258,10 +247,7 @@ impl Mfs {
         }
         let state = self.state().clone();
         {
-            let mut known = state
-                .measured
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut known = state.measured.lock();
             for (cid, bytes) in measured {
                 known.put(cid, bytes);
             }
@@ -315,12 +301,7 @@ impl Mfs {
 
     /// Makes unflushed changes durable, if there are any.
     pub async fn settle(&self) -> Result<(), ContentError> {
-        let waiting = self
-            .state()
-            .roots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some_and(|r| r.unflushed > 0);
+        let waiting = self.state().roots.lock().is_some_and(|r| r.unflushed > 0);
         if waiting {
             let tx = self.begin(true).await?;
             self.commit(tx).await?;

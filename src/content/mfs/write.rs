@@ -1,7 +1,7 @@
 //! [`Mfs::write`]: writes into files of the tree. Other changes continue while data arrives; only the final update of
 //! the entry takes the lock.
 
-use std::{io, pin::pin, sync::PoisonError};
+use std::{io, pin::pin};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -59,12 +59,7 @@ impl<'a> FileWriteLock<'a> {
             let mut released = pin!(state.written.notified());
             // Registered before the check, so that no notification is missed.
             released.as_mut().enable();
-            if state
-                .writing
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(path.clone())
-            {
+            if state.writing.lock().insert(path.clone()) {
                 return FileWriteLock {
                     state,
                     path: path.clone(),
@@ -77,11 +72,7 @@ impl<'a> FileWriteLock<'a> {
 
 impl Drop for FileWriteLock<'_> {
     fn drop(&mut self) {
-        self.state
-            .writing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&self.path);
+        self.state.writing.lock().remove(&self.path);
         self.state.written.notify_waiters();
     }
 }

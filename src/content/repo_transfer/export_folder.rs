@@ -9,7 +9,7 @@ use std::{
     fs::{self, File},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError, atomic::Ordering},
+    sync::atomic::Ordering,
 };
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 use rustix::{
     fs::{FlockOperation, flock},
     io::Errno,
@@ -436,7 +437,7 @@ impl ExportFolder {
     }
 
     fn bad_pin(&self, reason: String) {
-        let mut bad = self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bad = self.bad_pins.lock();
         if bad.len() < MAX_LISTED {
             bad.push(Skipped {
                 what: "archive".into(),
@@ -501,8 +502,7 @@ impl ExportFolder {
             reason,
         };
         let archive = |reason| left("archive", BLOCKS.into(), reason);
-        let mut skipped =
-            std::mem::take(&mut *self.bad_pins.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut skipped = std::mem::take(&mut *self.bad_pins.lock());
         let mut unnamed = 0;
         let mut count = 0;
         let mut cut = false;

@@ -5,7 +5,7 @@ use std::{
     fs,
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -15,6 +15,7 @@ use futures::{
     future::BoxFuture,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 
 use super::{
     ExportFolder, ExportPiece, ExportWriter, Exported, FilesImport, ImportEvent, ImportProgress,
@@ -360,7 +361,7 @@ impl ImportSource for FaultySource {
 
     fn block(&self, cid: Cid) -> BoxFuture<'_, Result<SourceBlock, ContentError>> {
         async move {
-            self.asked.lock().unwrap().push(cid);
+            self.asked.lock().push(cid);
             if self.breaks_after.fetch_sub(1, Ordering::Relaxed) == 0 {
                 return Err(super::TransferError::origin("a fake", "it broke").into());
             }
@@ -400,13 +401,7 @@ async fn an_interrupted_import_continues() {
         .await
         .unwrap();
     assert!(left.is_empty());
-    assert!(
-        rest.asked
-            .lock()
-            .unwrap()
-            .iter()
-            .all(|cid| !had.contains(cid))
-    );
+    assert!(rest.asked.lock().iter().all(|cid| !had.contains(cid)));
     assert_eq!((moved.pins_brought, pins(&to)), (2, pins(&from)));
     assert_eq!(to.files().root().unwrap(), from.files().root().unwrap());
     // Blocks without a root are not imported from a source that is read block by block.

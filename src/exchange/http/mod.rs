@@ -8,11 +8,9 @@ mod pace;
 mod request;
 mod source;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
@@ -51,7 +49,7 @@ struct Source {
 
 impl Source {
     fn status(&self) -> MutexGuard<'_, String> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 }
 
@@ -68,7 +66,7 @@ impl Sources {
     }
 
     fn active(&self) -> MutexGuard<'_, HashMap<PeerId, Arc<Source>>> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     pub(super) fn wake(&self, id: &PeerId) {

@@ -6,13 +6,14 @@ use std::{
     num::NonZeroU32,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError, RwLock, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use data_encoding::HEXLOWER;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -188,10 +189,7 @@ impl Token {
 
     /// Counts a request unless it is over the limit.
     pub fn admit(&self, per_second: NonZeroU32) -> bool {
-        self.limiter
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .admit(per_second, time::since_boot())
+        self.limiter.lock().admit(per_second, time::since_boot())
     }
 
     /// Refuses it from now on, and ends its requests.
@@ -234,13 +232,7 @@ impl TemporaryToken {
 impl Drop for TemporaryToken {
     fn drop(&mut self) {
         let hash = credentials::hash(self.secret.as_bytes());
-        if let Some(token) = self
-            .store
-            .live
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&hash)
-        {
+        if let Some(token) = self.store.live.write().remove(&hash) {
             token.revoke();
         }
     }
@@ -263,7 +255,7 @@ impl Tokens {
     pub fn of(repo: &Path) -> Tokens {
         static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
         let path = repo.join(FILE);
-        let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = OPEN.lock();
         if let Some(store) = open
             .iter()
             .filter_map(Weak::upgrade)
@@ -296,21 +288,11 @@ impl Tokens {
     }
 
     pub(super) fn find(&self, hash: &SecretHash) -> Option<Arc<Token>> {
-        self.0
-            .live
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(hash)
-            .cloned()
+        self.0.live.read().get(hash).cloned()
     }
 
     pub(super) fn any_is_valid(&self) -> bool {
-        self.0
-            .live
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .values()
-            .any(|token| token.is_valid())
+        self.0.live.read().values().any(|token| token.is_valid())
     }
 
     /// All tokens, the oldest first. Expired ones stay until the next is created.
@@ -341,7 +323,6 @@ impl Tokens {
         self.0
             .live
             .write()
-            .unwrap_or_else(PoisonError::into_inner)
             .insert(credentials::hash(secret.as_bytes()), token);
         TemporaryToken {
             secret,
@@ -367,7 +348,7 @@ impl Tokens {
     ) -> Result<T, TokenError> {
         let store = self.0.clone();
         let done = base::spawn_blocking(move || {
-            let _writer = store.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writer = store.writer.lock();
             work(&store)
         });
         done.await.map_err(|error| self.0.failed(error.into()))?
@@ -388,7 +369,7 @@ impl Store {
         let hash = credentials::hash(secret.as_bytes());
         grants.push((hash, grant.clone()));
         self.write(grants)?;
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         live.retain(|_, token| token.is_valid());
         live.insert(hash, Token::new(grant, Origin::Node));
         Ok(secret)
@@ -399,7 +380,7 @@ impl Store {
         let as_secret = credentials::hash(name.as_bytes());
         let is_meant = |hash: &SecretHash, grant: &Grant| grant.name == name || *hash == as_secret;
         let mut revoked = None;
-        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        let mut live = self.live.write();
         for (_, token) in live.extract_if(|hash, token| is_meant(hash, &token.grant)) {
             token.is_revoked.store(true, Ordering::Release);
             requests.push(token.revocation.clone().drop_guard());

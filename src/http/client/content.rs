@@ -3,11 +3,11 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 
 use axum::body::Body;
 use futures::stream;
+use parking_lot::Mutex;
 
 use super::{
     Client, ClientError, Reply,
@@ -277,7 +277,7 @@ impl Client {
             }
         };
         // A local read error is the cause of the broken request.
-        if let Some(error) = failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
+        if let Some(error) = failure.lock().take() {
             return Err(error);
         }
         let seen = *counted.borrow();
@@ -387,7 +387,7 @@ impl Client {
                     }
                     Err(error) => {
                         let text = error.to_string();
-                        *failed.lock().unwrap_or_else(|e| e.into_inner()) = Some(error);
+                        *failed.lock() = Some(error);
                         Some((Err(io::Error::other(text)), (reply, progress, done)))
                     }
                 }
@@ -400,7 +400,7 @@ impl Client {
             .unwrap_or(path);
         let written =
             content::extract_tar_observed(pieces, out, PathBuf::from(name), observer).await;
-        match failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
+        match failure.lock().take() {
             Some(error) => Err(error),
             None => Ok(written?),
         }

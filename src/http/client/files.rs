@@ -176,7 +176,7 @@ impl Client {
                 }),
             }
         };
-        match failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
+        match failure.lock().take() {
             Some(error) => Err(error),
             None => outcome.map(drop),
         }

@@ -4,11 +4,12 @@ use std::{
     fs,
     io::{ErrorKind, Read},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use axum::body::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -66,7 +67,7 @@ impl Client {
             Ok(()) | Err(ReadError::Cancelled) => {}
             Err(ReadError::Failed(error)) => {
                 let text = error.to_string();
-                *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *slot.lock() = Some(error);
                 let _ = pieces.blocking_send(Err(std::io::Error::other(text)));
             }
         });
@@ -89,11 +90,7 @@ impl Client {
         };
         progress(*counted.borrow());
         // A local read error is the cause of the broken request.
-        match failure
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
-        {
+        match failure.lock().take() {
             Some(error) => Err(error),
             None => outcome,
         }

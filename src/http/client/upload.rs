@@ -4,11 +4,12 @@ use std::{
     collections::HashSet,
     io::Read,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use axum::body::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -152,7 +153,7 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
             Err(ReadError::Failed(error)) => error,
         };
         let text = end.to_string();
-        *slot.lock().unwrap_or_else(|e| e.into_inner()) = Some(end);
+        *slot.lock() = Some(end);
         let _ = writer
             .pieces
             .blocking_send(Err(std::io::Error::other(text)));

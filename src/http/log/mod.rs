@@ -3,8 +3,7 @@
 mod levels;
 mod tail;
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 pub(crate) use levels::{Levels, level_named, subsystems};
@@ -33,14 +32,11 @@ impl LogControl {
     }
 
     pub fn levels(&self) -> Levels {
-        self.levels
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.levels.lock().clone()
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Levels)) {
-        let mut levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut levels = self.levels.lock();
         change(&mut levels);
         // It fails only without a subscriber, and then nothing is logged.
         let _ = self.filter.reload(levels.filter());

@@ -157,7 +157,7 @@ pub(in crate::http) async fn metrics_after(
     );
     number("bitswap_wants", "Blocks wanted now.", "gauge", stat.wants);
     let registry = online.net.metrics();
-    let registry = registry.lock().unwrap_or_else(|e| e.into_inner());
+    let registry = registry.lock();
     // `encode` also writes the final `# EOF`.
     encode(&mut text, &registry)
         .map_err(|e| HttpError::new(Kind::Bug, format!("the metrics cannot be written: {e}")))?;

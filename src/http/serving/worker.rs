@@ -1,13 +1,10 @@
 //! One worker: runs an acceptor, replaces it after a panic or on request, and counts its requests.
 
-use std::{
-    panic::AssertUnwindSafe,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use axum::response::IntoResponse;
 use futures::{FutureExt, future::join_all};
+use parking_lot::{Mutex, MutexGuard};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +49,7 @@ pub(super) struct State {
 
 impl Worker {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn status(&self, id: usize) -> WorkerStatus {

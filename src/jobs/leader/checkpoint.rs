@@ -14,7 +14,6 @@ use crate::{
         Error, from_json,
         holds::{Holds, fetch_held, measure},
         journal::Journal,
-        lock,
         run::is_transient,
         to_json,
     },
@@ -56,18 +55,18 @@ impl Leader {
             if !is_transient(&error) {
                 return Err(error.into());
             }
-            *lock(&entry.waiting) = Some(error.to_string());
+            *entry.waiting.lock() = Some(error.to_string());
             tokio::time::sleep(PAUSE).await;
         }
 
         let report = async {
             tokio::time::sleep(SLOW).await;
-            *lock(&entry.waiting) = Some(format!(
+            *entry.waiting.lock() = Some(format!(
                 "members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"
             ));
         };
         let copied = alongside(cluster.wait_for_copies(cid).boxed(), Some(report)).await;
-        *lock(&entry.waiting) = None;
+        *entry.waiting.lock() = None;
 
         let status = copied?;
         let holders = status
@@ -205,17 +204,17 @@ impl Leader {
             "the leader fetches its checkpoint {cid}; if that is lost, 'ipfs-kit job cancel {id}' and \
              'ipfs-kit job retry {id} --from-scratch' run the job without it"
         );
-        *lock(&entry.waiting) = Some(waiting.clone());
+        *entry.waiting.lock() = Some(waiting.clone());
 
         loop {
             match self.read_checkpoint(entry, cid, holds).boxed().await {
                 Ok(journal) => {
-                    *lock(&entry.waiting) = None;
+                    *entry.waiting.lock() = None;
                     return journal;
                 }
                 Err(error) => {
                     tracing::warn!(job = id, %error, "a job's checkpoint cannot be read yet");
-                    *lock(&entry.waiting) =
+                    *entry.waiting.lock() =
                         Some(format!("{waiting}. The last attempt failed: {error}"));
                 }
             }

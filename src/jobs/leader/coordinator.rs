@@ -1,11 +1,9 @@
 //! Runs one detached job: has its input copied, runs its stages from the last checkpoint on, and records its end.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::try_join_all};
+use parking_lot::Mutex;
 
 use super::{Entry, Leader, PAUSE, Record, Spec, checkpoint::Copies};
 use crate::{
@@ -15,7 +13,6 @@ use crate::{
         Error, FailedTask, Job, JobOutput, JobState,
         holds::{Holds, measure, within},
         journal::Journal,
-        lock,
         quota::Quota,
         remote::{COPY_INTERVAL, Remote},
         run::{Detached, Run, is_transient},
@@ -56,7 +53,7 @@ pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
         leader.tasks.stop();
     }
 
-    *lock(&entry.waiting) = None;
+    *entry.waiting.lock() = None;
     drop(coordinating);
     leader.job_ended.notify_one();
 }
@@ -88,7 +85,7 @@ async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(),
     };
     journal.resume(round_ms);
     let journal = Arc::new(Mutex::new(journal));
-    *lock(&entry.journal) = Arc::downgrade(&journal);
+    *entry.journal.lock() = Arc::downgrade(&journal);
 
     let coordinator = Coordinator {
         leader,
@@ -170,7 +167,7 @@ impl Coordinator<'_> {
         loop {
             match jobs.push(job, result).await {
                 Err(error) if is_transient(&error) => {
-                    *lock(&self.entry.waiting) = Some(error.to_string())
+                    *self.entry.waiting.lock() = Some(error.to_string())
                 }
                 pushed => return pushed.map(|version| output.set_pushed(version)),
             }
@@ -257,7 +254,7 @@ impl Coordinator<'_> {
         let Copies { holders, wanted } = loop {
             match leader.keep(entry, &entry.owner(), result).await {
                 Ok(copies) => break copies,
-                Err(error) => *lock(&entry.waiting) = Some(error.to_string()),
+                Err(error) => *entry.waiting.lock() = Some(error.to_string()),
             }
             tokio::time::sleep(PAUSE).await;
         };
@@ -275,7 +272,7 @@ impl Coordinator<'_> {
         }
 
         // The last checkpoint must not keep the results when users remove their pin.
-        lock(&self.journal).results.clear();
+        self.journal.lock().results.clear();
         Ok(())
     }
 
@@ -293,7 +290,7 @@ impl Coordinator<'_> {
 
     /// Returns whether the checkpoint is saved.
     async fn save(&self) -> bool {
-        let journal = lock(&self.journal).clone();
+        let journal = self.journal.lock().clone();
         let saved = self.leader.save(self.entry, journal).boxed().await;
         saved
             .inspect_err(|error| tracing::warn!(job = self.entry.id, %error, "a job's checkpoint cannot be saved"))
@@ -308,7 +305,7 @@ impl Coordinator<'_> {
             ..
         } = self;
         self.leader.cancel_tasks(entry).await?;
-        lock(&self.journal).cancel_rest(log.now_ms());
+        self.journal.lock().cancel_rest(log.now_ms());
 
         let has_input = entry.record.borrow().has_input;
         let is_unsaved = has_input && !self.save().await;

@@ -10,11 +10,12 @@ mod requests;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -22,7 +23,6 @@ use self::record::{Archive, Record, Spec, Specs, Terms};
 use super::{
     Error, JobStage, JobStatus, Jobs, from_json,
     journal::Journal,
-    lock,
     quota::{Account, Charge, Quota, Total, Usage},
     to_json,
 };
@@ -86,7 +86,7 @@ impl Entry {
         let mut status = self.record.borrow().status.clone();
         if !status.state.has_ended() {
             status.set_stages(self.progress.borrow().clone());
-            status.waiting = status.waiting.or_else(|| lock(&self.waiting).clone());
+            status.waiting = status.waiting.or_else(|| self.waiting.lock().clone());
         }
         status
     }
@@ -156,7 +156,8 @@ impl Leader {
     }
 
     fn total(&self, account: &Account) -> Total {
-        lock(&self.totals)
+        self.totals
+            .lock()
             .entry(account.clone())
             .or_default()
             .clone()
@@ -197,7 +198,7 @@ impl Leader {
             changing: Default::default(),
             is_reconciled: AtomicBool::new(false),
         });
-        lock(&self.entries).insert(entry.id.clone(), entry.clone());
+        self.entries.lock().insert(entry.id.clone(), entry.clone());
         entry
     }
 

@@ -19,7 +19,7 @@ use crate::{
         job_leader::JobRows,
         state::rows::Table,
     },
-    jobs::{Error, executor, lock},
+    jobs::{Error, executor},
 };
 
 /// How often the records in memory are searched for work.
@@ -37,7 +37,8 @@ impl Leader {
         loop {
             if last_full.elapsed() > FULL_INTERVAL {
                 last_full = time::now();
-                lock(&self.entries)
+                self.entries
+                    .lock()
                     .values()
                     .for_each(|entry| entry.is_reconciled.store(false, SeqCst));
             }
@@ -85,7 +86,7 @@ impl Leader {
             (record.is_gone(now_ms) || is_idle && has_work)
                 .then(|| (entry.clone(), record.round_ms))
         };
-        Ok(lock(&self.entries).values().filter_map(due).collect())
+        Ok(self.entries.lock().values().filter_map(due).collect())
     }
 
     /// Cleans up after an ended job. The caller holds [`Entry::changing`].
@@ -125,7 +126,9 @@ impl Leader {
     pub(super) async fn delete(&self, entry: &Arc<Entry>) -> Result<(), Error> {
         let id = &entry.id;
         // After a deletion, a submission with the same key is a new job of the same ID.
-        if !lock(&self.entries)
+        if !self
+            .entries
+            .lock()
             .get(id)
             .is_some_and(|listed| Arc::ptr_eq(listed, entry))
         {
@@ -153,7 +156,7 @@ impl Leader {
             Specs::write(id, None),
         ])
         .await?;
-        lock(&self.entries).remove(id);
+        self.entries.lock().remove(id);
         entry.usage.clear();
         Ok(())
     }

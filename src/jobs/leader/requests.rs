@@ -2,11 +2,12 @@
 
 use std::{
     cmp::Reverse,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{Entry, Leader, Record, Spec, Specs, Terms};
@@ -21,7 +22,7 @@ use crate::{
     },
     jobs::{
         Error, Job, JobList, JobStage, JobState, JobStatus, Request, calls::Response, digest,
-        from_json, journal::Journal, lock, quota::Account, reuse, to_json,
+        from_json, journal::Journal, quota::Account, reuse, to_json,
     },
 };
 
@@ -136,7 +137,7 @@ impl Leader {
     }
 
     fn entry(&self, id: &str) -> Result<Arc<Entry>, Error> {
-        let entry = lock(&self.entries).get(id).cloned();
+        let entry = self.entries.lock().get(id).cloned();
         entry
             .filter(|entry| !entry.record.borrow().is_gone(self.log.now_ms()))
             .ok_or_else(|| unknown(id))
@@ -144,7 +145,7 @@ impl Leader {
 
     async fn journal(&self, id: &str, limit: Duration) -> Result<Arc<Mutex<Journal>>, Error> {
         let entry = self.entry(id)?;
-        let live = lock(&entry.journal).upgrade();
+        let live = entry.journal.lock().upgrade();
         match live {
             Some(journal) => Ok(journal),
             None => Ok(Arc::new(Mutex::new(
@@ -177,7 +178,7 @@ impl Leader {
         let id = data_encoding::BASE32_NOPAD
             .encode(&digest(&(author, key))[..10])
             .to_ascii_lowercase();
-        let known = lock(&self.entries).get(&id).cloned();
+        let known = self.entries.lock().get(&id).cloned();
         if let Some(known) = known {
             let _changing = known.changing.lock().await;
             if !known.record.borrow().is_gone(self.log.now_ms()) {
@@ -252,7 +253,7 @@ impl Leader {
         };
 
         let _writing = self.writing.lock().await;
-        if let Some(known) = lock(&self.entries).get(&id) {
+        if let Some(known) = self.entries.lock().get(&id) {
             return Ok(known.clone());
         }
         self.check_capacity(&record.status.author)?;
@@ -273,7 +274,7 @@ impl Leader {
             quota.check()?;
         }
 
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let own = entries
             .values()
             .filter(|entry| entry.terms.account == terms.account)
@@ -297,7 +298,7 @@ impl Leader {
         let (most, most_own) = MAX_UNFINISHED;
         let mut all = 0;
         let mut own = 0;
-        for entry in lock(&self.entries).values() {
+        for entry in self.entries.lock().values() {
             let status = &entry.record.borrow().status;
             if !status.state.has_ended() {
                 (all, own) = (all + 1, own + usize::from(status.author == author));
@@ -326,7 +327,7 @@ impl Leader {
             .transpose()?
             .as_ref()
             .map(order);
-        let mut entries: Vec<_> = lock(&self.entries).values().cloned().collect();
+        let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
         let now_ms = self.log.now_ms();
         entries.retain(|entry| !entry.record.borrow().is_gone(now_ms));
         entries.retain(|entry| {
@@ -438,13 +439,13 @@ impl Leader {
         token: Option<String>,
         id: &str,
     ) -> Result<(), Error> {
-        let entry = lock(&self.entries).get(id).cloned();
+        let entry = self.entries.lock().get(id).cloned();
         let Some(entry) = entry else {
             // Earlier releases deleted the records beyond 1,000, and kept their results for good.
             let _writing = self.writing.lock().await;
             let owner = Owner::Job(id.into());
             let is_orphan =
-                Owner::parse(&owner.to_string()) == owner && !lock(&self.entries).contains_key(id);
+                Owner::parse(&owner.to_string()) == owner && !self.entries.lock().contains_key(id);
             let holds = if is_orphan {
                 self.log.holds(&owner)?
             } else {

@@ -6,11 +6,12 @@
 use std::{
     collections::{HashMap, HashSet},
     ops::ControlFlow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -40,21 +41,16 @@ struct FoundProviders {
 
 impl FoundProviders {
     fn has(&self, peer: &PeerId) -> bool {
-        self.reported
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(peer)
+        self.reported.lock().contains(peer)
     }
 
     fn without_address(&self) -> MutexGuard<'_, HashMap<PeerId, PeerId>> {
-        self.without_address
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.without_address.lock()
     }
 
     /// Reports a provider unless it was reported before; breaks at the limit.
     fn report(&self, record: ProviderRecord) -> ControlFlow<()> {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         let peer = record.peer;
         // A slow receiver misses providers; it never stalls the search.
         if reported.len() < self.limit

@@ -2,17 +2,14 @@
 //!
 //! [`Remote`] is the network below it: raw streams in `remote.rs`, simulated ones in `tests/`.
 
-use std::{
-    ops::ControlFlow,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt, StreamExt,
     future::BoxFuture,
     stream::{self, FuturesUnordered},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
@@ -91,13 +88,11 @@ impl Records {
     }
 
     pub(super) fn providers(&self) -> MutexGuard<'_, ProviderStore> {
-        self.providers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.providers.lock()
     }
 
     pub(super) fn values(&self) -> MutexGuard<'_, ValueStore> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.lock()
     }
 
     /// Removes expired records.
@@ -147,11 +142,11 @@ impl<R: Remote> Kademlia<R> {
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, RoutingTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     fn backoff(&self) -> MutexGuard<'_, ServerBackoff> {
-        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backoff.lock()
     }
 
     pub(super) fn is_private(&self) -> bool {

@@ -30,13 +30,10 @@ mod value_store;
 mod values;
 mod wire;
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 
 pub(super) use self::{
@@ -102,7 +99,7 @@ pub struct MemoryDhtStore {
 impl DhtStore for MemoryDhtStore {
     fn load(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<StoreRecord>, String> {
         use std::ops::Bound;
-        let map = self.map.lock().unwrap_or_else(PoisonError::into_inner);
+        let map = self.map.lock();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(map
             .range::<[u8], _>((from, Bound::Unbounded))
@@ -112,7 +109,7 @@ impl DhtStore for MemoryDhtStore {
     }
 
     fn write(&self, changes: Vec<StoreChange>) -> Result<(), String> {
-        let mut map = self.map.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.lock();
         for (key, value) in changes {
             match value {
                 Some(value) => map.insert(key, value),
@@ -248,8 +245,7 @@ impl Dht {
             .map_err(|_| NetError::Stopped)?;
         let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
         let on_stored = |at: usize, servers: usize| {
-            let (pending_dhts, stored) =
-                &mut results.lock().unwrap_or_else(PoisonError::into_inner)[at];
+            let (pending_dhts, stored) = &mut results.lock()[at];
             (*pending_dhts, *stored) = (*pending_dhts - 1, *stored + servers);
             if *pending_dhts == 0 {
                 on_done(*stored > 0);
@@ -258,7 +254,6 @@ impl Dht {
         join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
         Ok(results
             .into_inner()
-            .unwrap_or_else(PoisonError::into_inner)
             .into_iter()
             .map(|(_, stored)| stored)
             .collect())

@@ -5,9 +5,10 @@ use std::{
     cmp::Reverse,
     collections::{BTreeSet, HashMap},
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Notify;
 
@@ -40,16 +41,13 @@ pub(in super::super) struct PendingWrites {
 
 impl PendingWrites {
     pub(in super::super) fn put(&self, key: Vec<u8>, value: Option<Vec<u8>>) {
-        self.changes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(key, value);
+        self.changes.lock().insert(key, value);
         self.notify.notify_one();
     }
 
     /// Takes the pending changes.
     pub(super) fn take(&self) -> Vec<StoreChange> {
-        std::mem::take(&mut *self.changes.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.changes.lock())
             .into_iter()
             .collect()
     }

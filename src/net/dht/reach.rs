@@ -1,10 +1,8 @@
 //! Connects to peers that may have moved: at their known addresses, or else at those that the DHT has.
 
-use std::{
-    pin::pin,
-    sync::{Mutex, PoisonError},
-};
+use std::pin::pin;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{Dht, backoff::ServerBackoff, kademlia::SLOW};
@@ -84,7 +82,7 @@ impl Dht {
     /// Looks up a provider; true when it is connected then.
     async fn find_moved(&self, peer: PeerId, tried: &[Multiaddr]) -> bool {
         let moved = &self.limits.moved;
-        let gone = || moved.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let gone = || moved.gone.lock();
         let _permit = moved.lookups.acquire().await;
         if !self.peers.is_connected(&peer) && !gone().skips(&peer, time::now()) {
             let (found, _) = self.look_up(peer).await;

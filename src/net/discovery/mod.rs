@@ -3,13 +3,10 @@
 pub(super) mod mdns;
 pub(super) mod rendezvous;
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError};
 
 use super::{Dht, NetError, Peers, address};
@@ -86,7 +83,7 @@ impl Discovery {
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock()
     }
 
     /// The bootstrap peers, as they were set.

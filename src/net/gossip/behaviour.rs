@@ -1,17 +1,13 @@
 //! libp2p's gossipsub, configured: the mesh, and the limits on frames, announcements, subscriptions and cached messages.
 
-use std::{
-    collections::HashSet,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
 use libp2p::gossipsub::{
     Behaviour, CallbackSubscriptionFilter, ConfigBuilder, DataTransform, IdentityTransform,
     MaxCountSubscriptionFilter, Message, MessageAuthenticity, MetricsConfig, PeerScoreParams,
     PeerScoreThresholds, RawMessage, TopicHash, ValidationMode,
 };
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::registry::Registry;
 
 use super::FilteredGossipsub;
@@ -52,7 +48,7 @@ impl MessageFilter {
 
     /// The topics that pass.
     pub(super) fn topics(&self) -> MutexGuard<'_, HashSet<TopicHash>> {
-        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+        self.topics.lock()
     }
 }
 

@@ -6,7 +6,7 @@
 use std::{
     collections::{HashMap, HashSet},
     num::NonZeroUsize,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use libp2p::{
@@ -14,6 +14,7 @@ use libp2p::{
     swarm::{ConnectionId, NetworkBehaviour},
 };
 use lru::LruCache;
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::{
@@ -93,10 +94,7 @@ impl RequestFilter {
     /// Records a message that was published or received.
     pub fn note(&self, topic: &str, id: &MessageId) {
         if !is_reserved(topic) {
-            self.public_ids
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .put(id.0.clone(), ());
+            self.public_ids.lock().put(id.0.clone(), ());
         }
     }
 
@@ -108,10 +106,7 @@ impl RequestFilter {
 
         let mut frame = Frame::decode_length_delimited(&frame[..]).ok()?;
         if let Some(control) = &mut frame.control {
-            let public_ids = self
-                .public_ids
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let public_ids = self.public_ids.lock();
             for request in &mut control.iwant {
                 request.ids.retain(|id| public_ids.contains(id));
             }

@@ -1,12 +1,9 @@
 //! A bounded address book: known addresses of peers with their sources, which decide whether they may be dialled.
 
-use std::{
-    net::IpAddr,
-    num::NonZeroUsize,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{net::IpAddr, num::NonZeroUsize};
 
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::super::{
     AddressFilter, Profile,
@@ -151,7 +148,7 @@ impl AddressBook {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// The number of peers with an address.
@@ -174,26 +171,19 @@ impl AddressBook {
     /// Records a dial.
     pub(in super::super) fn dialled(&self, address: &Multiaddr) {
         if let Some(ip) = address::ip(address) {
-            self.dialled
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .put(ip, ());
+            self.dialled.lock().put(ip, ());
         }
     }
 
     /// Whether this node has dialled the IP address lately.
     pub(in super::super) fn has_dialled(&self, ip: &IpAddr) -> bool {
-        self.dialled
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(ip)
+        self.dialled.lock().contains(ip)
     }
 
     /// Whether this node has dialled an IP address of the range lately.
     pub(super) fn has_dialled_in(&self, range: &AddressFilter) -> bool {
         self.dialled
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .iter()
             .any(|(ip, ())| range.matches(*ip))
     }

@@ -6,11 +6,11 @@
 use std::{
     collections::HashMap,
     pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use libp2p::{core::Endpoint, multiaddr::Protocol};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast::error::RecvError, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -48,7 +48,7 @@ struct Inner {
 
 impl Reports {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no receiver or its queue is full.

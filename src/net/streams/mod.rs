@@ -17,11 +17,12 @@ mod trim;
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use libp2p::swarm::ConnectionId;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 
@@ -55,15 +56,12 @@ pub(super) struct ProtectedPeers {
 
 impl ProtectedPeers {
     pub(super) fn has(&self, peer: &PeerId) -> bool {
-        self.tags
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains_key(peer)
+        self.tags.lock().contains_key(peer)
     }
 
     /// Adds a tag; true when it is the peer's first.
     fn add(&self, peer: PeerId, tag: &str) -> bool {
-        let mut tags = self.tags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tags = self.tags.lock();
         let first = !tags.contains_key(&peer);
         tags.entry(peer).or_default().insert(tag.to_owned());
         first
@@ -71,7 +69,7 @@ impl ProtectedPeers {
 
     /// Removes a tag; true when it was the peer's last.
     fn remove(&self, peer: &PeerId, tag: &str) -> bool {
-        let mut tags = self.tags.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tags = self.tags.lock();
         let Some(of_peer) = tags.get_mut(peer) else {
             return false;
         };
@@ -274,13 +272,13 @@ impl Streams {
     }
 
     fn is_backing_off(&self, peer: &PeerId) -> bool {
-        let backoffs = self.backoffs.lock().unwrap_or_else(PoisonError::into_inner);
+        let backoffs = self.backoffs.lock();
         backoffs.get(peer).is_some_and(|until| time::now() < *until)
     }
 
     fn back_off(&self, peer: PeerId) {
         let now = time::now();
-        let mut backoffs = self.backoffs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backoffs = self.backoffs.lock();
         backoffs.retain(|_, until| now < *until);
         backoffs.insert(peer, now + SECOND_DIAL_BACKOFF);
     }
@@ -290,10 +288,7 @@ impl Streams {
     }
 
     fn dial_lock(&self, peer: PeerId, class: Option<Class>) -> Arc<AsyncMutex<()>> {
-        let mut dial_locks = self
-            .dial_locks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut dial_locks = self.dial_locks.lock();
         if let Some(dial_lock) = dial_locks.get(&(peer, class)).and_then(Weak::upgrade) {
             return dial_lock;
         }
@@ -410,11 +405,7 @@ impl Streams {
 
     /// The peers that are protected with this tag.
     pub(super) fn tagged(&self, tag: &str) -> Vec<PeerId> {
-        let tags = self
-            .protected
-            .tags
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let tags = self.protected.tags.lock();
         tags.iter()
             .filter(|(_, tags)| tags.contains(tag))
             .map(|(peer, _)| *peer)

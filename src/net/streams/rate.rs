@@ -3,11 +3,12 @@
 use std::{
     collections::HashMap,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Sleep;
 
 use crate::base::{PeerId, pace::Pace, time};
@@ -83,7 +84,7 @@ impl Rates {
                 .for_each(|(pace, rate)| pace.set_rate(rate))
         };
         set(&self.all, [upload, download]);
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         peers.rates = [peer_upload, peer_download];
         peers
             .paces
@@ -94,7 +95,7 @@ impl Rates {
 
     /// The limits for a new stream of a peer.
     pub(super) fn stream(&self, peer: PeerId) -> Box<StreamRate> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let paces = peers
             .paces
             .get(&peer)

@@ -3,13 +3,14 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use libp2p::swarm::ConnectionId;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -146,24 +147,18 @@ impl SharedState {
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, ConnectionTable<ConnectionId, Arc<Connection>>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// The accepted protocols.
     pub(super) fn accepted(&self) -> Arc<[AcceptedProtocol]> {
-        self.accepted
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.accepted.read().clone()
     }
 
     /// Adds accepted protocols, replaces former receivers of the same ones, and wakes all connection handlers.
     pub(super) fn accept(&self, more: Vec<AcceptedProtocol>) {
         {
-            let mut accepted = self
-                .accepted
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut accepted = self.accepted.write();
             let kept = accepted
                 .iter()
                 .filter(|old| !old.queue.is_closed() && !more.iter().any(|n| n.name == old.name));
@@ -174,10 +169,7 @@ impl SharedState {
 
     /// Removes protocols whose receiver was dropped.
     pub(super) fn remove_closed(&self) {
-        let mut accepted = self
-            .accepted
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut accepted = self.accepted.write();
         *accepted = accepted
             .iter()
             .filter(|old| !old.queue.is_closed())

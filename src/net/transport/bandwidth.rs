@@ -5,7 +5,7 @@ use std::{
     io::{self, IoSlice},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
@@ -13,6 +13,7 @@ use std::{
 
 use futures::{AsyncRead, AsyncWrite};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent, StreamMuxerExt};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::PeerId;
 
@@ -44,20 +45,20 @@ pub(crate) struct Bandwidth {
     protocols: Mutex<HashMap<Vec<u8>, Arc<Counters>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Bandwidth {
     /// The bytes received and sent so far.
     pub(crate) fn bytes(&self, traffic: &Traffic) -> [u64; 2] {
         let read = |counters: &Counters| counters.each_ref().map(|counter| counter.load(Relaxed));
         match traffic {
             Traffic::All => read(&self.total),
-            Traffic::Peer(peer) => lock(&self.peers)
+            Traffic::Peer(peer) => self
+                .peers
+                .lock()
                 .get(peer)
                 .map_or([0; 2], |counters| read(counters)),
-            Traffic::Protocol(name) => lock(&self.protocols)
+            Traffic::Protocol(name) => self
+                .protocols
+                .lock()
                 .get(name.as_bytes())
                 .map_or([0; 2], |counters| read(counters)),
         }
@@ -65,7 +66,7 @@ impl Bandwidth {
 
     /// Counts the streams of a connection.
     pub(in crate::net) fn count<M>(self: &Arc<Self>, peer: PeerId, muxer: M) -> CountedMuxer<M> {
-        let mut peers = lock(&self.peers);
+        let mut peers = self.peers.lock();
         if peers.len().is_multiple_of(PEERS_STEP) {
             peers.retain(|_, counters| Arc::strong_count(counters) > 1);
         }
@@ -187,7 +188,10 @@ impl<S> CountedStream<S> {
                 head.extend(data.take(count.min(NEGOTIATION_BYTES - head.len())));
                 negotiation.bytes[way] += count as u64;
                 if let Some(name) = negotiation.agreed() {
-                    let counters = lock(&self.node.protocols)
+                    let counters = self
+                        .node
+                        .protocols
+                        .lock()
                         .entry(name.to_vec())
                         .or_default()
                         .clone();
@@ -271,7 +275,7 @@ mod tests {
                     "{traffic:?}"
                 );
             }
-            assert_eq!(lock(&node.protocols).len(), 1);
+            assert_eq!(node.protocols.lock().len(), 1);
         }
     }
 
@@ -281,7 +285,7 @@ mod tests {
         let connected = PeerId::random();
         let _connection = node.count(connected, ());
         (0..3 * PEERS_STEP).for_each(|_| drop(node.count(PeerId::random(), ())));
-        let peers = lock(&node.peers);
+        let peers = node.peers.lock();
         assert!(peers.len() <= PEERS_STEP && peers.contains_key(&connected));
     }
 }

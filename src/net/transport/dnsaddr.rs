@@ -7,7 +7,7 @@ use std::{
     collections::VecDeque,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -22,6 +22,7 @@ use libp2p::{
     },
     multiaddr::Protocol,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Connections, names::system_settings};
 use crate::base::{Multiaddr, PeerId, id_text};
@@ -43,7 +44,7 @@ impl Dnsaddr {
     }
 
     fn inner(&self) -> MutexGuard<'_, Connections> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     async fn dial_resolved(

@@ -1,11 +1,9 @@
 //! Address filters: IP ranges whose peers this node neither dials nor accepts.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    sync::{PoisonError, RwLock},
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use libp2p::multiaddr::Protocol;
+use parking_lot::RwLock;
 
 use crate::{
     base::{Multiaddr, id_text},
@@ -91,15 +89,12 @@ impl Filters {
     }
 
     pub(in crate::net) fn list(&self) -> Vec<AddressFilter> {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     /// Adds a filter; false when there are too many.
     pub(in crate::net) fn add(&self, filter: AddressFilter) -> bool {
-        let mut filters = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut filters = self.0.write();
         let known = filters.contains(&filter);
         if !known && filters.len() < MAX_FILTERS {
             filters.push(filter);
@@ -110,7 +105,7 @@ impl Filters {
 
     /// Removes a filter; false when there was none.
     pub(in crate::net) fn remove(&self, filter: &AddressFilter) -> bool {
-        let mut filters = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut filters = self.0.write();
         let before = filters.len();
         filters.retain(|other| other != filter);
         filters.len() < before
@@ -121,11 +116,7 @@ impl Filters {
         let Some(ip) = address::ip(address) else {
             return false;
         };
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .any(|filter| filter.matches(ip))
+        self.0.read().iter().any(|filter| filter.matches(ip))
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
     net::IpAddr,
     panic::AssertUnwindSafe,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
 };
 
@@ -22,6 +22,7 @@ use libp2p::{
         transport::{Boxed, DialOpts, ListenerId, PortUse, TransportError, TransportEvent},
     },
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Connections;
 use crate::{
@@ -202,7 +203,7 @@ pub(super) struct Resolved<O> {
 
 impl<O> Resolved<O> {
     fn inner(&self) -> MutexGuard<'_, Boxed<O>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

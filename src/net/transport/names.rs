@@ -6,7 +6,7 @@
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::SystemTime,
 };
@@ -16,6 +16,7 @@ use libp2p::{
     core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent},
     dns,
 };
+use parking_lot::Mutex;
 
 use super::gate::Resolved;
 use crate::{

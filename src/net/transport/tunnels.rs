@@ -7,7 +7,7 @@ use std::{
     future::{Ready, ready},
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -15,6 +15,7 @@ use libp2p::{
     Transport,
     core::transport::{DialOpts, ListenerId, TransportError, TransportEvent},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{base::Multiaddr, net::streams::Stream};
 
@@ -26,7 +27,7 @@ pub(in crate::net) struct Tunnels {
 
 impl Tunnels {
     fn waiting(&self) -> MutexGuard<'_, HashMap<Multiaddr, Stream>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// The next dial of `address` gets the stream.

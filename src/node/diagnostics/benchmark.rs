@@ -5,7 +5,7 @@ use std::{
     net::Ipv4Addr,
     path::Path,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -13,6 +13,7 @@ use std::{
 
 use futures::{FutureExt, future::try_join_all};
 use libp2p::multiaddr::Protocol;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -259,7 +260,7 @@ impl Run {
     }
 
     async fn perform(&self, operation: Operation, number: u64) -> Result<(), ContentError> {
-        let added = || self.added.lock().unwrap_or_else(PoisonError::into_inner);
+        let added = || self.added.lock();
         let add = |only_hash: bool| {
             let file = number
                 .to_be_bytes()

@@ -453,7 +453,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
 /// Acts on the name of its input's only entry.
 #[derive(Default)]
 struct ByName {
-    attempts: std::sync::Mutex<BTreeMap<String, usize>>,
+    attempts: parking_lot::Mutex<BTreeMap<String, usize>>,
 }
 
 impl TaskHandler for Arc<ByName> {
@@ -469,7 +469,6 @@ impl TaskHandler for Arc<ByName> {
             let attempt = *this
                 .attempts
                 .lock()
-                .unwrap()
                 .entry(name.clone())
                 .and_modify(|n| *n += 1)
                 .or_insert(1);

@@ -1,15 +1,11 @@
 //! Connects the requests of a client with the task of its upload. Each request brings the blocks that the reply before
 //! it has asked for.
 
-use std::{
-    collections::HashMap,
-    io,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, io, time::Duration};
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Result, UploadError};
@@ -42,7 +38,7 @@ pub(crate) struct Sessions(Mutex<HashMap<String, mpsc::Sender<Call>>>);
 impl Sessions {
     /// Returns the id, the task's end of the session, and its first step.
     pub fn open(&self) -> Result<(String, Supplier, impl Future<Output = Result<Step>> + use<>)> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, calls| !calls.is_closed());
         if all.len() >= MAX_SESSIONS {
             return Err(UploadError::new(
@@ -67,13 +63,7 @@ impl Sessions {
     }
 
     pub async fn supply(&self, id: &str, car: Car) -> Result<Step> {
-        let calls = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(id)
-            .cloned()
-            .ok_or_else(ended)?;
+        let calls = self.0.lock().get(id).cloned().ok_or_else(ended)?;
         let (reply, step) = oneshot::channel();
         calls.send(Call { car, reply }).await.map_err(|_| ended())?;
         step.await.map_err(|_| ended())?

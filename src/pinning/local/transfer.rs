@@ -1,7 +1,5 @@
 //! A lone node's pin requests in a repo's export. A cluster's requests are in its backup.
 
-use std::sync::PoisonError;
-
 use futures::future::{OptionFuture, try_join_all};
 
 use super::{Rows, TABLE};
@@ -57,7 +55,7 @@ pub(crate) async fn import_requests(
     let rows = rows_of(content.repo());
     let writing = local.map(|local| local.writing.clone()).unwrap_or_default();
     let commit = move || {
-        let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = writing.lock();
         let mut view = Overlay::new(&rows);
         let mut writer = Writer::new(&mut view, time::unix_ms());
         entries.iter().try_for_each(|entry| writer.import(entry))?;

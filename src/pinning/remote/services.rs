@@ -4,9 +4,9 @@ use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -107,7 +107,7 @@ impl Services {
         // The repo's lock excludes other processes.
         static WRITING: Mutex<()> = Mutex::new(());
         let editing = spawn_blocking(move || {
-            let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = WRITING.lock();
             let mut services = self.read()?;
             change(&mut services)?;
             let bytes = serde_json::to_vec_pretty(&services).expect("plain data becomes JSON");

@@ -10,13 +10,7 @@ mod lookups;
 pub(crate) mod records;
 mod router;
 
-use std::{
-    fmt,
-    num::NonZeroUsize,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{fmt, num::NonZeroUsize, path::PathBuf, sync::Arc, time::Duration};
 
 use hyper::{
     Method,
@@ -24,6 +18,7 @@ use hyper::{
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Observation, Routing};
 use crate::{
@@ -160,10 +155,7 @@ impl HttpRouting {
     }
 
     fn providers(&self) -> MutexGuard<'_, LruCache<PeerId, Endpoint>> {
-        self.0
-            .providers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.providers.lock()
     }
 
     /// The URL of a provider's address, if it is one of HTTPS.

@@ -6,10 +6,11 @@
 use std::{
     collections::HashSet,
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use cid::Version;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -142,7 +143,7 @@ impl Blocks {
         for shard in 0..SHARDS {
             core.index().clear_marks(shard, young);
         }
-        lock(&core.markers.0).open = true;
+        core.markers.0.lock().open = true;
         Ok(Collection {
             marker: Marker::new(Arc::clone(&core), false),
             core,
@@ -155,7 +156,7 @@ impl Blocks {
     /// has not read the roots yet. Store the root before calling this.
     pub fn marker(&self) -> Option<Marker> {
         let core = &self.inner.core;
-        let mut markers = lock(&core.markers.0);
+        let mut markers = core.markers.0.lock();
         markers.open.then(|| {
             markers.count += 1;
             Marker::new(Arc::clone(core), true)
@@ -167,9 +168,7 @@ impl Core {
     /// Waits until all concurrent markers have ended.
     fn wait_for_markers(&self) -> MutexGuard<'_, ConcurrentMarkers> {
         let (markers, ended) = &self.markers;
-        ended
-            .wait_while(lock(markers), |markers| markers.count > 0)
-            .unwrap_or_else(PoisonError::into_inner)
+        ended.wait_while(markers.lock(), |markers| markers.count > 0)
     }
 }
 
@@ -196,7 +195,7 @@ pub struct Marker {
 impl Drop for Marker {
     fn drop(&mut self) {
         if self.concurrent {
-            lock(&self.core.markers.0).count -= 1;
+            self.core.markers.0.lock().count -= 1;
             self.core.markers.1.notify_all();
         }
     }
@@ -348,10 +347,6 @@ impl Marker {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The CID of a removed block: raw, because blocks are stored by multihash.
 fn raw(cid: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *cid.hash())
@@ -416,7 +411,7 @@ pub struct Collection {
 
 impl Drop for Collection {
     fn drop(&mut self) {
-        lock(&self.core.markers.0).open = false;
+        self.core.markers.0.lock().open = false;
         self.core.collecting.store(false, Ordering::SeqCst);
     }
 }
@@ -595,7 +590,7 @@ impl Collection {
             .blocking_send(job)
             .map_err(|_| StoreError::Closed)?;
         wait.blocking_recv().map_err(|_| StoreError::Closed)??;
-        Ok(mem::take(&mut *lock(&gone)))
+        Ok(mem::take(&mut *gone.lock()))
     }
 
     /// Reads the CIDs of the blocks at these locations of a segment. Moved and unreadable blocks are skipped.

@@ -7,14 +7,14 @@ use std::{
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard,
-        RwLockWriteGuard,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::io::Errno;
 use tokio::sync::{Notify, broadcast, mpsc};
 
@@ -166,22 +166,20 @@ impl Core {
     }
 
     pub(super) fn index(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     pub(super) fn index_mut(&self) -> RwLockWriteGuard<'_, Index> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 
     pub(super) fn active(&self) -> MutexGuard<'_, ActiveSegment> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     /// Generations of puts and claims. Lock the index first to mark a block with one.
     pub(super) fn generations(&self) -> MutexGuard<'_, Generations> {
-        self.generations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.generations.lock()
     }
 
     /// Finds a block and protects it from garbage collection, as a put does.
@@ -255,7 +253,7 @@ impl Core {
 
     /// A segment's file, opened if needed; `None` if it was removed.
     pub(super) fn file(&self, segment: u32) -> io::Result<Option<Arc<File>>> {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         if let Some(file) = files.get(&segment) {
             return Ok(Some(Arc::clone(file)));
         }
@@ -276,11 +274,7 @@ impl Core {
     /// Drops a removed segment from the index and the open files; true if a reader still has the file open.
     pub(super) fn forget(&self, segment: u32) -> bool {
         self.index_mut().segments.remove(&segment);
-        let file = self
-            .files
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .pop(&segment);
+        let file = self.files.lock().pop(&segment);
         file.is_some_and(|file| Arc::into_inner(file).is_none())
     }
 
@@ -292,7 +286,7 @@ impl Core {
             true => d.offset > 0,
             false => segment_path(&self.dir, d.segment).exists(),
         };
-        let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let resolved = self.resolved.lock();
         self.damage
             .iter()
             .filter(left)
@@ -303,10 +297,7 @@ impl Core {
 
     /// Stops reporting the damage of earlier copies of these blocks.
     pub(super) fn stored_again(&self, cids: impl Iterator<Item = Cid>) {
-        let mut later_damage = self
-            .later_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut later_damage = self.later_damage.lock();
         if !later_damage.is_empty() {
             let stored: HashSet<Multihash> = cids.map(|cid| *cid.hash()).collect();
             later_damage.retain(|damage| damage.cid.is_none_or(|cid| !stored.contains(cid.hash())));
@@ -317,12 +308,8 @@ impl Core {
     pub(super) fn resolve_damage(&self, at: (u32, u64)) {
         self.later_damage
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .retain(|d| (d.segment, d.offset) != at);
-        self.resolved
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(at);
+        self.resolved.lock().insert(at);
     }
 
     /// Reads from the page cache without waiting for the disk; true if all of `buffer` was filled.
@@ -493,10 +480,7 @@ impl Core {
             .values_mut()
             .filter(|info| info.unreadable == Unreadable::Retained);
         retained.for_each(|info| info.unreadable = Unreadable::Abandoned);
-        self.later_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.later_damage.lock().clear();
     }
 
     /// Records a block that is damaged or cannot be read at present.
@@ -504,10 +488,7 @@ impl Core {
         let cid = Multihash::from_bytes(hash)
             .ok()
             .map(|hash| Cid::new_v1(Codec::Raw.code(), hash));
-        let mut later_damage = self
-            .later_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut later_damage = self.later_damage.lock();
         let at = (location.segment, u64::from(location.offset));
         if later_damage.len() < MAX_LATER_DAMAGE
             && !later_damage

@@ -566,12 +566,7 @@ impl Blocks {
 
     /// The number of blocks that were found damaged since the opening and are not repaired.
     pub(crate) fn damaged_since_opening(&self) -> usize {
-        self.inner
-            .core
-            .later_damage
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
-            .len()
+        self.inner.core.later_damage.lock().len()
     }
 
     /// Blocks lost to damage, found at or after the opening; with their CIDs (as raw blocks) where these are known.

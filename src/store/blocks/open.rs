@@ -5,7 +5,7 @@ use std::{
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::Path,
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use super::{
@@ -79,10 +79,7 @@ pub(super) fn open(
     let unsynced = active.end - durable;
     let core = Core::new(dir, segment_bytes, cache_bytes, index, active, damage, lock);
     core.written.store(unsynced, Ordering::Release);
-    core.synced_at
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .1 = durable;
+    core.synced_at.lock().1 = durable;
     Ok((core, checkpoint))
 }
 

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, OnceLock, PoisonError, RwLock, Weak,
+        Arc, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 
 use super::{Archive, Blocks, core::Core, locations::BlockKey};
@@ -91,10 +92,7 @@ impl Tiering {
     }
 
     fn has_archive(&self) -> bool {
-        self.archive
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some()
+        self.archive.read().is_some()
     }
 }
 
@@ -122,20 +120,11 @@ impl Blocks {
                 .reads
                 .get_or_init(|| (0..READ_SLOTS).map(|_| AtomicU32::new(0)).collect());
         }
-        *self
-            .tiering()
-            .archive
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = archive;
+        *self.tiering().archive.write() = archive;
     }
 
     pub(crate) fn archive(&self) -> Option<Arc<dyn Archive>> {
-        self.tiering()
-            .archive
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .as_ref()?
-            .upgrade()
+        self.tiering().archive.read().as_ref()?.upgrade()
     }
 
     pub(crate) fn has_archive(&self) -> bool {

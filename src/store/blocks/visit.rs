@@ -6,10 +6,7 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::PathBuf,
-    sync::{
-        PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     thread,
 };
 
@@ -256,13 +253,7 @@ pub(super) fn verify_one(
 /// Blocks lost to damage, found at or after the opening, with CIDs where these are known; blocks.
 pub(super) fn lost(core: &Core) -> Vec<Damage> {
     let mut all = core.damage_left();
-    all.extend(
-        core.later_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .cloned(),
-    );
+    all.extend(core.later_damage.lock().iter().cloned());
     let mut loaded: Option<(u32, HashMap<u64, Cid>)> = None;
     all.sort_by_key(|damage| damage.segment);
     for damage in all.iter_mut().filter(|damage| damage.cid.is_none()) {

@@ -5,7 +5,7 @@ use std::{
     fs::File,
     io, mem,
     path::Path,
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -110,7 +110,7 @@ pub(super) fn sync_by(
     sync_file: impl FnOnce(&File) -> io::Result<()>,
 ) -> Result<(), StoreError> {
     let asked = core.written.load(Ordering::Acquire);
-    let _guard = core.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = core.syncing.lock();
     core.healthy()?;
     // The sync that held the lock before may have covered it.
     if core.synced.load(Ordering::Acquire) >= asked {
@@ -127,10 +127,7 @@ pub(super) fn sync_by(
         return Err(StoreError::io("syncing the block store")(e));
     }
     core.synced.fetch_max(target, Ordering::AcqRel);
-    let mut at = core
-        .synced_at
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut at = core.synced_at.lock();
     *at = (*at).max((segment, end));
     Ok(())
 }
@@ -141,12 +138,7 @@ pub(super) fn run_syncer(
     mut waiting: mpsc::Receiver<Reply>,
     jobs: &mpsc::Sender<Job>,
 ) {
-    let synced = || {
-        *core
-            .synced_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    };
+    let synced = || *core.synced_at.lock();
     let (mut in_segment, mut covered) = synced();
     while let Some(first) = waiting.blocking_recv() {
         let mut all = vec![first];
@@ -485,9 +477,7 @@ impl Writer {
         }
         for UnreachableBlock { key, hash, cid, .. } in dead {
             self.push_tombstone(key, hash)?;
-            gone.lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .push(cid);
+            gone.lock().push(cid);
         }
         Ok(())
     }
@@ -630,11 +620,7 @@ impl Writer {
 
     /// Writes the checkpoint up to the last sync.
     fn update_checkpoint(&mut self) {
-        let (segment, synced) = *self
-            .core
-            .synced_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let (segment, synced) = *self.core.synced_at.lock();
         if segment == self.core.active().segment {
             self.write_checkpoint(synced);
         }

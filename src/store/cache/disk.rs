@@ -7,13 +7,14 @@ use std::{
     io::{self, Read, Write},
     path::PathBuf,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::arc::AdaptiveCache;
 use crate::{
@@ -74,7 +75,7 @@ pub(crate) struct Expected<'a>(&'a DiskCache, Key);
 
 impl Drop for Expected<'_> {
     fn drop(&mut self) {
-        let mut expected = lock(&self.0.0.expected);
+        let mut expected = self.0.0.expected.lock();
         match expected.get_mut(&self.1) {
             Some((_, readers)) if *readers > 1 => *readers -= 1,
             _ => drop(expected.remove(&self.1)),
@@ -110,7 +111,9 @@ impl DiskCache {
 
     /// Sends a block that arrives from the network to the cache, in place of the store, while the guard is held.
     pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
-        lock(&self.0.expected)
+        self.0
+            .expected
+            .lock()
             .entry(key(cid))
             .or_insert((reader, 0))
             .1 += 1;
@@ -121,7 +124,10 @@ impl DiskCache {
     pub(crate) async fn take_expected(&self, mut blocks: Vec<LinkedBlock>) -> Vec<LinkedBlock> {
         let mut taken = Vec::new();
         blocks.retain(|new| {
-            let reader = lock(&self.0.expected)
+            let reader = self
+                .0
+                .expected
+                .lock()
                 .get(&key(new.block.cid()))
                 .map(|(reader, _)| *reader);
             taken.extend(reader.map(|_| (new.block.clone(), reader)));
@@ -312,8 +318,4 @@ fn key(cid: &Cid) -> Key {
 
 fn weight(size: u32) -> u64 {
     u64::from(size).max(1).next_multiple_of(PAGE_BYTES)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

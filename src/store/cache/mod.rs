@@ -6,10 +6,9 @@ mod arc;
 mod disk;
 mod transit;
 
-use std::{
-    hash::Hash,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::hash::Hash;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use self::arc::AdaptiveCache;
 pub(crate) use self::{
@@ -112,6 +111,6 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState<K, V>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

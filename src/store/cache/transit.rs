@@ -4,15 +4,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::OVERHEAD_BYTES;
 use crate::base::{Cid, LinkedBlock, cid::Multihash, time};
@@ -60,7 +58,7 @@ impl Drop for Expected<'_> {
 
 impl Transit {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Keeps a block that arrives from the network out of the store, while the guard is held.

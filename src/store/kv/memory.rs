@@ -1,10 +1,8 @@
 //! Sans-IO: an in-memory engine, for tests and as a model for the other engines.
 
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, ops::Bound};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Batch, Durability, Kv, KvPair, Op, is_empty_range};
 use crate::store::StoreError;
@@ -24,7 +22,7 @@ impl MemoryKv {
     }
 
     fn tables(&self) -> MutexGuard<'_, Tables> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 }
 

@@ -7,9 +7,10 @@ use std::{
     ops::Bound,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::{
     Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError,
     WriteTransaction,
@@ -147,12 +148,7 @@ impl RedbKv {
 
     /// Locks the journal; commits require it.
     pub(super) fn journal(&self) -> Option<MutexGuard<'_, Journal>> {
-        Some(
-            self.journal
-                .as_ref()?
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner),
-        )
+        Some(self.journal.as_ref()?.lock())
     }
 
     /// Checks the journal. A damaged one is replaced without loss, because this process has its content in memory.
@@ -180,7 +176,7 @@ impl RedbKv {
     }
 
     fn newest(&self) -> MutexGuard<'_, Buffer> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock()
     }
 
     /// Commits `ops` and everything in the journal to redb, and voids the journal.
@@ -279,7 +275,7 @@ impl RedbKv {
     }
 
     fn view(&self) -> MutexGuard<'_, Option<View>> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     /// A table as of the last commit.

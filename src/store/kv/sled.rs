@@ -9,9 +9,11 @@ use std::{
     ops::Bound,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
     time::{Duration, Instant},
 };
+
+use parking_lot::RwLock;
 
 use super::{Batch, Durability, Kv, KvPair, Op, check_table, is_empty_range};
 use crate::{
@@ -168,7 +170,7 @@ impl SledKv {
         &self,
         run: impl Fn(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, StoreError> {
-        let error = match &*self.state.read().unwrap_or_else(PoisonError::into_inner) {
+        let error = match &*self.state.read() {
             SledState::Open(db) => match guard(|| run(db)) {
                 Ok(value) => return Ok(value),
                 Err(error) => Some(error),
@@ -180,7 +182,7 @@ impl SledKv {
             }
             SledState::Unavailable(_) => None,
         };
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         let old = std::mem::replace(&mut *state, SledState::Unavailable(time::now()));
         // Dropping the database flushes it, which may panic.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
@@ -205,7 +207,7 @@ impl SledKv {
 impl SledKv {
     /// Allows a retry at once.
     pub(super) fn try_now(&self) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if let SledState::Unavailable(since) = &mut *state {
             *since = since.checked_sub(RETRY_AFTER).unwrap_or(*since);
         }
@@ -347,9 +349,6 @@ impl Kv for SledKv {
     }
 
     fn drops_writes(&self) -> bool {
-        matches!(
-            *self.state.read().unwrap_or_else(PoisonError::into_inner),
-            SledState::Unavailable(_)
-        )
+        matches!(*self.state.read(), SledState::Unavailable(_))
     }
 }

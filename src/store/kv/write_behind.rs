@@ -6,9 +6,11 @@
 use std::{
     collections::BTreeMap,
     ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::Arc,
     thread::{self, JoinHandle},
 };
+
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Batch, Durability, Kv, KvPair, Op, RedbKv, is_empty_range};
 use crate::store::StoreError;
@@ -124,15 +126,15 @@ struct Shared {
 
 impl Shared {
     fn buffers(&self) -> RwLockReadGuard<'_, Buffers> {
-        self.buffers.read().unwrap_or_else(PoisonError::into_inner)
+        self.buffers.read()
     }
 
     fn buffers_mut(&self) -> RwLockWriteGuard<'_, Buffers> {
-        self.buffers.write().unwrap_or_else(PoisonError::into_inner)
+        self.buffers.write()
     }
 
     fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turn.lock()
     }
 
     /// After an error the buffer stays, so the next write tries again and reports it.
@@ -181,7 +183,7 @@ impl WriteBehind {
     }
 
     fn join_writer(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         // A thread that has panicked has left its buffer for the next write.
         let _ = writer.take().map(JoinHandle::join);
         writer

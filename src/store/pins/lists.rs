@@ -6,11 +6,12 @@ use std::{
     mem,
     ops::Bound,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -99,7 +100,7 @@ pub(super) struct Lists {
 
 impl Lists {
     fn pending(&self) -> MutexGuard<'_, PendingRows> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

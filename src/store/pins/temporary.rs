@@ -1,9 +1,8 @@
 //! In-memory pins for content that is being fetched or added.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Arc};
+
+use parking_lot::Mutex;
 
 use crate::base::Cid;
 
@@ -15,12 +14,7 @@ pub(super) struct TemporaryPins {
 
 impl TemporaryPins {
     pub(super) fn enter(self: &Arc<Self>, cid: Cid) -> TemporaryPin {
-        *self
-            .counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(cid)
-            .or_default() += 1;
+        *self.counts.lock().entry(cid).or_default() += 1;
         TemporaryPin {
             roots: Arc::clone(self),
             cid,
@@ -28,12 +22,7 @@ impl TemporaryPins {
     }
 
     pub(super) fn all(&self) -> Vec<Cid> {
-        self.counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .keys()
-            .copied()
-            .collect()
+        self.counts.lock().keys().copied().collect()
     }
 }
 
@@ -46,11 +35,7 @@ pub struct TemporaryPin {
 
 impl Drop for TemporaryPin {
     fn drop(&mut self) {
-        let mut counts = self
-            .roots
-            .counts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.roots.counts.lock();
         if let Some(count) = counts.get_mut(&self.cid) {
             *count -= 1;
             if *count == 0 {

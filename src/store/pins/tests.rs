@@ -1,10 +1,8 @@
 //! Tests of pins with an in-memory engine, and with one that blocks or fails.
 
-use std::{
-    sync::{Mutex, mpsc::Receiver},
-    thread::ThreadId,
-    time::Duration,
-};
+use std::{sync::mpsc::Receiver, thread::ThreadId, time::Duration};
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::{
@@ -157,7 +155,7 @@ async fn concurrent_changes_share_the_next_sync() {
             doing: "testing",
             source: std::io::Error::from_raw_os_error(28),
         };
-        if pass.lock().unwrap().recv().unwrap() {
+        if pass.lock().recv().unwrap() {
             Ok(())
         } else {
             Err(full())
@@ -224,13 +222,13 @@ async fn committed_here() -> usize {
     let threads = Arc::new(Mutex::new(Vec::new()));
     let noted = Arc::clone(&threads);
     let pins = gated(move |_| {
-        noted.lock().unwrap().push(std::thread::current().id());
+        noted.lock().push(std::thread::current().id());
         Ok(())
     });
     for n in 0..250 {
         assert!(pins.add(&cid(n), PinKind::Recursive, None).await.unwrap());
     }
-    let threads = threads.lock().unwrap();
+    let threads = threads.lock();
     assert_eq!(
         (threads.len(), pins.list(None, 1000).unwrap().len()),
         (250, 250)
@@ -258,8 +256,8 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
     let noted = last_thread.clone();
     let caller = std::thread::current().id();
     let pins = gated(move |_| {
-        *counted.lock().unwrap() += usize::from(std::thread::current().id() == caller);
-        *noted.lock().unwrap() = Some(std::thread::current().id());
+        *counted.lock() += usize::from(std::thread::current().id() == caller);
+        *noted.lock() = Some(std::thread::current().id());
         Ok(())
     });
     assert!(becomes_quick(&pins, &last_thread).await);
@@ -267,7 +265,7 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
     try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None)))
         .await
         .unwrap();
-    assert!(*here.lock().unwrap() < 32, "{here:?}");
+    assert!(*here.lock() < 32, "{here:?}");
 
     // A change that is not polled again holds up no other.
     for cid in &cids {
@@ -284,7 +282,7 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
 async fn becomes_quick(pins: &Pins, last_thread: &Mutex<Option<ThreadId>>) -> bool {
     for n in 0..250 {
         pins.hold("warming", &cid(n)).await.unwrap();
-        if *last_thread.lock().unwrap() == Some(std::thread::current().id()) {
+        if *last_thread.lock() == Some(std::thread::current().id()) {
             return true;
         }
     }
@@ -301,8 +299,8 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
         let stalling = stall.clone();
         let noted = last_thread.clone();
         let pins = gated(move |_| {
-            *noted.lock().unwrap() = Some(std::thread::current().id());
-            if let Some(resumed) = stalling.lock().unwrap().take() {
+            *noted.lock() = Some(std::thread::current().id());
+            if let Some(resumed) = stalling.lock().take() {
                 resumed
                     .recv_timeout(Duration::from_secs(20))
                     .expect("the timer fires during the stall");
@@ -310,7 +308,7 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
             Ok(())
         });
         assert!(becomes_quick(&pins, &last_thread).await);
-        *stall.lock().unwrap() = Some(resumed);
+        *stall.lock() = Some(resumed);
         let tasks = Tasks::new();
         tasks.spawn("timer", async move {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -333,7 +331,6 @@ async fn a_change_without_effect_does_not_make_a_slow_disk_look_quick() {
     let pins = gated(move |_| {
         assert_ne!(std::thread::current().id(), caller);
         slow.lock()
-            .unwrap()
             .recv_timeout(Duration::from_millis(2))
             .unwrap_err();
         Ok(())
@@ -349,7 +346,7 @@ async fn a_hold_moves_to_another_owner_in_one_commit() {
     let commits = Arc::new(Mutex::new(Vec::new()));
     let noted = commits.clone();
     let pins = gated(move |changes| {
-        noted.lock().unwrap().push(changes);
+        noted.lock().push(changes);
         Ok(())
     });
     pins.hold("task", &cid(1)).await.unwrap();
@@ -359,7 +356,7 @@ async fn a_hold_moves_to_another_owner_in_one_commit() {
         .await
         .unwrap();
     assert_eq!(pins.holds("").unwrap(), [("cluster".to_owned(), cid(2))]);
-    assert_eq!(*commits.lock().unwrap(), [1, 1, 3]);
+    assert_eq!(*commits.lock(), [1, 1, 3]);
     assert!(pins.is_held(&cluster, &cid(2)).unwrap() && !pins.is_held(&task, &cid(2)).unwrap());
 }
 
@@ -439,7 +436,7 @@ async fn a_dropped_caller_keeps_its_temporary_pin_until_the_change_is_durable() 
     let pass = Mutex::new(pass);
     let pins = gated(move |_| {
         entered.send(()).unwrap();
-        pass.lock().unwrap().recv().unwrap();
+        pass.lock().recv().unwrap();
         Ok(())
     });
     assert!(

@@ -7,7 +7,7 @@
 use std::{
     io,
     path::Path,
-    sync::{Arc, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread::{self, JoinHandle},
 };
 
@@ -148,10 +148,7 @@ impl Wal {
         let shared = &self.inner.shared;
         let mut state = shared.lock();
         while state.queued_bytes > MAX_QUEUED_BYTES && state.poison.is_none() {
-            state = shared
-                .not_full
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner);
+            state = shared.not_full.wait(state);
         }
         let refused = match state.check(&entries) {
             Ok(()) => {

@@ -4,10 +4,11 @@ use std::{
     collections::{BTreeMap, VecDeque},
     fs::File,
     io,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::io::{Errno, pread};
 use tokio::sync::oneshot;
 
@@ -89,7 +90,7 @@ impl Shared {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, LogState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

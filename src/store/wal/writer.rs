@@ -6,7 +6,7 @@ use std::{
     io::{self, Read as _},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, PoisonError},
+    sync::Arc,
     thread::JoinHandle,
     time::Duration,
 };
@@ -242,18 +242,9 @@ impl Writer {
                 }
                 state.idle = waited;
                 (state, waited) = if waited {
-                    (
-                        shared
-                            .wake
-                            .wait(state)
-                            .unwrap_or_else(PoisonError::into_inner),
-                        false,
-                    )
+                    (shared.wake.wait(state), false)
                 } else {
-                    let (state, late) = shared
-                        .wake
-                        .wait_timeout(state, COMMITTED_WAIT)
-                        .unwrap_or_else(PoisonError::into_inner);
+                    let (state, late) = shared.wake.wait_timeout(state, COMMITTED_WAIT);
                     (state, late.timed_out())
                 };
                 state.idle = false;

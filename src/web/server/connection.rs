@@ -4,7 +4,7 @@ use std::{
     convert::Infallible,
     future::ready,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -17,6 +17,7 @@ use hyper::{
     upgrade::OnUpgrade,
 };
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::sleep,
@@ -108,11 +109,7 @@ impl Served {
             },
         };
         self.serve(io, is_http2, options.tunnels).await?;
-        let tunnel = self
-            .tunnel
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let tunnel = self.tunnel.lock().take();
         if let Some(tunnel) = tunnel {
             let io = Box::new(TokioIo::new(tunnel.await?));
             self.serve(io, false, false).await?;
@@ -173,8 +170,7 @@ impl Served {
             request.headers_mut().insert(HOST, host);
         }
         let response = if tunnels && !is_http2 && request.method() == Method::CONNECT {
-            *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(hyper::upgrade::on(request));
+            *self.tunnel.lock() = Some(hyper::upgrade::on(request));
             ready(Response::default()).boxed()
         } else {
             let connection = Connection {

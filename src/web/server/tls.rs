@@ -4,9 +4,10 @@ use std::{
     fmt,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
+use parking_lot::Mutex;
 use tokio_rustls::{
     TlsAcceptor,
     rustls::{
@@ -88,7 +89,7 @@ struct Reloading {
 
 impl ResolvesServerCert for Reloading {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         let (known, pair) = &mut *current;
         let version = self.files.version();
         if std::mem::replace(known, version) != version {

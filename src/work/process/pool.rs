@@ -4,10 +4,10 @@
 use std::{
     io,
     process::{ExitStatus, Stdio},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     process::{Child, ChildStdin, ChildStdout, Command},
@@ -81,7 +81,7 @@ pub struct Pool {
 
 impl Pool {
     fn idle(&self) -> MutexGuard<'_, Vec<(Supervisor, Duration)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock()
     }
 
     fn take(&self) -> Option<Supervisor> {

@@ -7,9 +7,11 @@ use std::{
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
+
+use parking_lot::Mutex;
 
 use crate::{
     base::time,
@@ -75,7 +77,7 @@ pub struct Printer {
 impl Printer {
     /// Appends to what an attempt has printed.
     pub fn print(&self, repo: &Path, task: &TaskId, fence: &Fence, bytes: &[u8]) -> io::Result<()> {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         let writer = match &mut *writer {
             Some(writer) => writer,
             none => none.insert(Writer::new(prepare(repo, task, fence)?)),

@@ -6,9 +6,9 @@ use std::{
     io::{self, BufRead, BufReader},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::{base::cbor, cluster::model::handlers::digest, config::HandlerTable};
@@ -77,15 +77,12 @@ pub struct Version {
 impl Version {
     /// The result of the last [`Version::refresh`].
     pub fn last(&self) -> Option<String> {
-        self.last
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.last.lock().clone()
     }
 
     /// Hashes the files that have changed. After an error there is no version. It blocks.
     pub fn refresh(&self, table: &HandlerTable) -> io::Result<()> {
-        let mut hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashes = self.hashes.lock();
         let contents = hash_all(parts(table), &mut hashes);
         let version = |contents| {
             digest(&cbor::to_vec(&(
@@ -95,8 +92,7 @@ impl Version {
                 contents,
             )))
         };
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) =
-            contents.as_ref().ok().map(version);
+        *self.last.lock() = contents.as_ref().ok().map(version);
         contents.map(drop)
     }
 }

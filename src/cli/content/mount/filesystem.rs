@@ -6,7 +6,7 @@ use std::{
     io::{self, IoSlice},
     os::unix::ffi::OsStrExt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use fuser::{
     ReplyOpen, ReplyStatfs, Request, RequestId,
 };
 use futures::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -62,13 +63,9 @@ struct Shared {
     waiting: Mutex<HashMap<RequestId, (u32, CancellationToken)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Shared {
     fn inode(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
-        lock(&self.inodes).get(number)
+        self.inodes.lock().get(number)
     }
 
     async fn find(
@@ -94,7 +91,7 @@ impl Shared {
         handle: u64,
     ) -> Result<(Arc<Inode>, Listing), Errno> {
         let folder = self.inode(folder)?;
-        let known = lock(&self.listings).get(&handle).cloned();
+        let known = self.listings.lock().get(&handle).cloned();
         let listing = match (known, folder.only_entry.as_deref()) {
             (Some(listing), _) => listing,
             (None, Some(entry)) => Arc::new(vec![entry.clone()]),
@@ -105,7 +102,7 @@ impl Shared {
             ),
         };
 
-        lock(&self.listings).insert(handle, listing.clone());
+        self.listings.lock().insert(handle, listing.clone());
         Ok((folder, listing))
     }
 
@@ -129,7 +126,7 @@ impl Shared {
         listing: &[EntryReply],
         offset: u64,
     ) {
-        let mut inodes = lock(&self.inodes);
+        let mut inodes = self.inodes.lock();
         for position in offset..listing.len() as u64 + 2 {
             let entry = position.checked_sub(2).map(|at| &listing[at as usize]);
             let (name, attributes) = match entry {
@@ -204,14 +201,17 @@ impl Mounted {
         let id = request.request_id();
         let interrupt = CancellationToken::new();
         let shared = self.shared.clone();
-        lock(&shared.waiting).insert(id, (request.pid(), interrupt.clone()));
+        shared
+            .waiting
+            .lock()
+            .insert(id, (request.pid(), interrupt.clone()));
 
         self.tasks.spawn("request", async move {
             let result = interrupt
                 .run_until_cancelled(work)
                 .await
                 .unwrap_or(Err(Errno::EINTR));
-            lock(&shared.waiting).remove(&id);
+            shared.waiting.lock().remove(&id);
             reply(&shared, result);
         });
     }
@@ -229,7 +229,7 @@ impl Filesystem for Mounted {
 
     /// Programs do not expect a timer or a child to interrupt a file operation, so only a signal to end does.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
-        let waiting = lock(&self.shared.waiting).get(&id).cloned();
+        let waiting = self.shared.waiting.lock().get(&id).cloned();
         // After `EAGAIN`, fuser asks again.
         let (_, interrupt) = waiting
             .filter(|(thread, _)| platform::is_told_to_end(*thread))
@@ -244,9 +244,9 @@ impl Filesystem for Mounted {
             self.shared.clone().find(parent, escape(name.as_bytes())),
             move |shared, found| {
                 let attributes = match found {
-                    Ok((parent, Some(entry))) => lock(&shared.inodes).remember(&parent, &entry),
+                    Ok((parent, Some(entry))) => shared.inodes.lock().remember(&parent, &entry),
                     // With the number 0, the kernel remembers that the name is absent.
-                    Ok((parent, None)) => lock(&shared.inodes).attributes(0, &parent.node),
+                    Ok((parent, None)) => shared.inodes.lock().attributes(0, &parent.node),
                     Err(error) => return reply.error(error),
                 };
                 reply.entry(&TTL, &attributes, Generation(0));
@@ -255,14 +255,18 @@ impl Filesystem for Mounted {
     }
 
     fn forget(&self, _: &Request, number: INodeNo, count: u64) {
-        lock(&self.shared.inodes).forget(number, count);
+        self.shared.inodes.lock().forget(number, count);
     }
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match self.shared.inode(number) {
             Ok(inode) => reply.attr(
                 &TTL,
-                &lock(&self.shared.inodes).attributes(inode.number, &inode.node),
+                &self
+                    .shared
+                    .inodes
+                    .lock()
+                    .attributes(inode.number, &inode.node),
             ),
             Err(error) => reply.error(error),
         }
@@ -353,7 +357,7 @@ impl Filesystem for Mounted {
         _: OpenFlags,
         reply: ReplyEmpty,
     ) {
-        lock(&self.shared.listings).remove(&handle.0);
+        self.shared.listings.lock().remove(&handle.0);
         reply.ok();
     }
 

@@ -13,10 +13,11 @@ mod update;
 use std::{
     fs::Metadata,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use clap::Args;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -176,7 +177,7 @@ async fn write_all(
     let files = Arc::new(Mutex::new(Items::new()));
     let noted = files.clone();
     let note = move |path: &[Vec<u8>], attributes: Attributes, metadata: &Metadata| {
-        let mut files = noted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = noted.lock();
         if files.len() <= MAX_ITEMS {
             files.insert(
                 path.join(&b'/').into(),
@@ -189,7 +190,7 @@ async fn write_all(
     let done = progress
         .while_counting(getting, std::future::ready(version.size))
         .await?;
-    let files = std::mem::take(&mut *files.lock().unwrap_or_else(PoisonError::into_inner));
+    let files = std::mem::take(&mut *files.lock());
 
     let mut warnings = Vec::new();
     if done.directories > 0

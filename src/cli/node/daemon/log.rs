@@ -2,12 +2,10 @@
 
 use std::{
     io::IsTerminal,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
+use parking_lot::Mutex;
 use tracing_subscriber::{
     Layer,
     fmt::writer::BoxMakeWriter,

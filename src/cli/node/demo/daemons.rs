@@ -1,13 +1,8 @@
 //! The daemons of the demo: starts them, runs commands against them, and stops them.
 
-use std::{
-    collections::VecDeque,
-    path::PathBuf,
-    process::Stdio,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::VecDeque, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{progress::Progress, reporter::Reporter};

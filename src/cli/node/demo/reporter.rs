@@ -1,10 +1,8 @@
 //! The demo's progress: on standard output for people, on standard error when the output is JSON, YAML or a table.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -68,7 +66,7 @@ impl Reporter {
 
     /// Starts a step, and gives it the next number.
     pub fn step(&self, title: impl AsRef<str>) -> Step {
-        let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.steps.lock();
         let title = format!("{}. {}", steps.len() + 1, title.as_ref());
         self.line(&format!("\n{title}"));
         steps.push(DemoStep {
@@ -89,11 +87,7 @@ impl Reporter {
             Ok(_) => self.line("\nVerdict: every step went well."),
             Err(why) => output::write_stderr(&format!("\nVerdict: FAILED: {why}\n")),
         }
-        let steps = self
-            .steps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let steps = self.steps.lock().clone();
         let took_ms = self.started.elapsed().as_millis() as u64;
         let output = DemoOutput {
             ok: outcome.is_ok(),
@@ -132,11 +126,7 @@ impl Step {
     fn record(&self, line: &str, shown: &str, took_ms: Option<u64>) {
         self.reporter.line(&format!("   {shown}"));
         self.reporter.progress.advance();
-        let mut steps = self
-            .reporter
-            .steps
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.reporter.steps.lock();
         if let Some(step) = steps.get_mut(self.at) {
             step.lines.push(line.to_owned());
             step.took_ms = took_ms;

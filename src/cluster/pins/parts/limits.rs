@@ -1,10 +1,12 @@
 //! The size of parts, which follows the capacities of the members.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::base::Role;
 use crate::cluster::link::part_messages::PartLimits;
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::MemberState;
 use crate::cluster::pins::{PinTracker, sites::Sites};
 use crate::cluster::state::{HOLDS_LEVEL, StateError, group::Pool};
@@ -73,10 +75,10 @@ impl PinTracker {
             return Ok(None);
         }
 
-        let mut capacities = lock(&self.progress.capacities.0).clone();
+        let mut capacities = self.progress.capacities.0.lock().clone();
         if capacities.all.len() <= MANY_MEMBERS || boot_ms() >= capacities.read_ms + CACHE_MS {
             capacities = Arc::new(self.read_capacities()?);
-            *lock(&self.progress.capacities.0) = capacities.clone();
+            *self.progress.capacities.0.lock() = capacities.clone();
         }
         Ok(capacities.limits(pool.copies(state.catalog().default_copies()?).target))
     }

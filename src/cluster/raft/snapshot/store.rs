@@ -7,11 +7,13 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
     base::{backoff::Backoff, random, time},
@@ -179,7 +181,7 @@ impl SnapshotStore {
     }
 
     fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        self.status.lock()
     }
 
     /// Errors when the snapshot is damaged but needed, because entries are missing between the state (`applied`) and
@@ -236,7 +238,7 @@ impl SnapshotStore {
     /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full disk, the current
     /// one stays. Blocks.
     pub fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
-        let _one = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.building.lock();
         let path = self.folder.join(format!("building-{:016x}", random::u64()));
         let built = self.build_at(&path);
         let mut status = self.status();
@@ -321,7 +323,7 @@ impl SnapshotStore {
     /// Replaces the current snapshot durably by a complete file, unless that is not newer.
     pub fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
         tracing::debug!(snapshot_step = "the file is complete");
-        let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let _file = self.file.lock();
         if self
             .status()
             .current
@@ -350,7 +352,7 @@ impl SnapshotStore {
 
     /// The snapshot to send: one in transfer, or the current one if it is usable. Blocks.
     pub fn current(&self) -> Option<(SnapshotMetaOf, SnapshotContent)> {
-        let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let _file = self.file.lock();
         let mut status = self.status();
         if let Some(outgoing) = status.outgoing() {
             return Some((outgoing.meta.clone(), outgoing.content.clone()));

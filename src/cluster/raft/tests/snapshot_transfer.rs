@@ -2,14 +2,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use data_encoding::HEXLOWER;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::{
     io::{self, AsyncReadExt, AsyncWriteExt},
     sync::{mpsc, watch},
@@ -102,7 +100,6 @@ impl Link for ResumableLink {
             let listener = network
                 .listeners
                 .lock()
-                .unwrap()
                 .get(&to.peer)
                 .cloned()
                 .ok_or("no listener")?;
@@ -143,7 +140,7 @@ impl Link for ResumableLink {
 
     fn accept_resumable(&self) -> mpsc::Receiver<InboundStream> {
         let (to, out) = mpsc::channel(8);
-        self.network.listeners.lock().unwrap().insert(self.me, to);
+        self.network.listeners.lock().insert(self.me, to);
         out
     }
 }

@@ -1,11 +1,12 @@
 //! The leases of one leadership. Sessions renew them without the leader task, so a busy scheduler loses no worker.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use crate::base::NodeId;
-use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Fence, TaskId};
 use crate::cluster::raft::Raft;
 use crate::cluster::tasks::plan::lease::{Leases, Reconciled};
@@ -34,7 +35,7 @@ pub struct Heartbeats {
 
 impl Heartbeats {
     pub(super) fn leases(&self) -> MutexGuard<'_, Leases> {
-        lock(&self.leases)
+        self.leases.lock()
     }
 
     pub(super) fn set_ready(&self, has_leases: bool) {

@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     num::NonZeroUsize,
-    sync::{Arc, MutexGuard},
+    sync::Arc,
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use lru::LruCache;
+use parking_lot::MutexGuard;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{

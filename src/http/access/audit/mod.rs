@@ -7,7 +7,7 @@ mod subject;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use jiff::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -37,10 +38,6 @@ const FILE: &str = "audit.log";
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// With more unwritten, requests wait for the disk.
 const MAX_PENDING_BYTES: usize = 1 << 20;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 pub(super) struct AuditLog {
     path: PathBuf,
@@ -71,7 +68,7 @@ impl AuditLog {
             matches!(route.body, Some(RequestBody::Json(_))).then(Arc::<Mutex<Vec<u8>>>::default);
         if let Some(copy) = body.clone() {
             let copying = std::mem::take(request.body_mut()).map_frame(move |frame| {
-                let mut copy = lock(&copy);
+                let mut copy = copy.lock();
                 if let Some(data) = frame.data_ref().filter(|_| copy.len() < BODY_LIMIT_BYTES) {
                     copy.extend_from_slice(data);
                 }
@@ -101,7 +98,7 @@ impl AuditLog {
 
     /// Waits for the disk if many lines are unwritten.
     pub async fn catch_up(self: &Arc<Self>) {
-        let is_behind = lock(&self.pending).len() > MAX_PENDING_BYTES;
+        let is_behind = self.pending.lock().len() > MAX_PENDING_BYTES;
         if is_behind {
             self.flush().await;
         }
@@ -114,7 +111,7 @@ impl AuditLog {
     }
 
     fn push(self: &Arc<Self>, line: &[u8]) {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         let starts_batch = pending.is_empty();
         pending.extend_from_slice(line);
         drop(pending);
@@ -131,8 +128,8 @@ impl AuditLog {
 
     /// A failure does not fail requests: on a full disk they are needed to free space.
     fn write_pending(&self) {
-        let mut failed = lock(&self.last_write_failed);
-        let lines = std::mem::take(&mut *lock(&self.pending));
+        let mut failed = self.last_write_failed.lock();
+        let lines = std::mem::take(&mut *self.pending.lock());
         if lines.is_empty() {
             return;
         }
@@ -176,7 +173,7 @@ impl Entry {
         let body = self
             .body
             .as_ref()
-            .map(|body| std::mem::take(&mut *lock(body)))
+            .map(|body| std::mem::take(&mut *body.lock()))
             .unwrap_or_default();
         subject::of(self.route, &Params::of(&self.uri, false), &self.form, &body)
     }

@@ -3,12 +3,13 @@
 use std::{
     cell::Cell,
     io,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
 use axum::body::Body;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -49,23 +50,14 @@ impl Run<'_> {
 
         while !reply.wanted.is_empty() {
             let next = self.call(|| reader.clone().request(&reply)).await;
-            if let Some(error) = reader
-                .failure
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take()
-            {
+            if let Some(error) = reader.failure.lock().take() {
                 return Err(error.into());
             }
             reply = next?;
         }
 
         blocking(move || {
-            reader
-                .dag
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .save_cache();
+            reader.dag.lock().save_cache();
             Ok(reply)
         })
         .await
@@ -81,7 +73,7 @@ impl Reader {
                 && !pieces.is_closed()
             {
                 let text = error.to_string();
-                *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *self.failure.lock() = Some(error);
                 let _ = pieces.blocking_send(Err(io::Error::other(text)));
             }
         });
@@ -111,7 +103,7 @@ impl Reader {
         };
         send(car::header(&[empty]))?;
 
-        let mut dag = self.dag.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dag = self.dag.lock();
         let mut piece = Vec::new();
         for text in wanted {
             let cid = cid::parse(text)?;

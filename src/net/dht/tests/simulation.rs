@@ -3,13 +3,14 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, RwLock,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures::future::BoxFuture;
+use parking_lot::RwLock;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -58,7 +59,7 @@ impl Remote for Link {
         Box::pin(async move {
             self.network.requests.fetch_add(1, Ordering::Relaxed);
             let Some(node) = self.network.node(&peer) else {
-                let limit = *self.network.dial_timeout.read().unwrap();
+                let limit = *self.network.dial_timeout.read();
                 if !limit.is_zero() {
                     tokio::time::sleep(limit).await;
                 }
@@ -102,21 +103,21 @@ impl Remote for Link {
     }
 
     fn connected(&self) -> Vec<PeerId> {
-        self.network.connected.read().unwrap().clone()
+        self.network.connected.read().clone()
     }
 
     fn hubs(&self) -> Vec<PeerId> {
-        self.network.hubs.read().unwrap().clone()
+        self.network.hubs.read().clone()
     }
 }
 
 impl Network {
     fn node(&self, peer: &PeerId) -> Option<Node> {
-        self.nodes.read().unwrap().get(peer).cloned()
+        self.nodes.read().get(peer).cloned()
     }
 
     fn peers(&self) -> Vec<PeerId> {
-        let mut peers: Vec<_> = self.nodes.read().unwrap().keys().copied().collect();
+        let mut peers: Vec<_> = self.nodes.read().keys().copied().collect();
         peers.sort_unstable();
         peers
     }
@@ -143,7 +144,7 @@ impl Network {
             records,
             false,
         ));
-        self.nodes.write().unwrap().insert(local, node.clone());
+        self.nodes.write().insert(local, node.clone());
         node
     }
 
@@ -186,7 +187,7 @@ impl Network {
         let peers = self.peers();
         let count = (peers.len() as f64 * part) as usize;
         for peer in peers.sample(rng, count).filter(|peer| *peer != stays) {
-            self.nodes.write().unwrap().remove(peer);
+            self.nodes.write().remove(peer);
         }
         for _ in 0..count.min(50) {
             let known = self.any(rng).local;
@@ -208,7 +209,7 @@ async fn finds(node: &Node, key: &[u8], provider: PeerId) -> bool {
 pub(super) async fn provide<R: Remote>(node: &Kademlia<R>, keys: &[Vec<u8>]) -> Vec<usize> {
     let stored = RwLock::new(vec![None; keys.len()]);
     node.provide(keys, &|at, servers| {
-        assert_eq!(stored.write().unwrap()[at].replace(servers), None)
+        assert_eq!(stored.write()[at].replace(servers), None)
     })
     .await;
     stored
@@ -267,12 +268,8 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
     let reader = there.any(rng);
     let hub = Arc::new(Network::default()).add(rng);
     for network in [&here, &there] {
-        network
-            .nodes
-            .write()
-            .unwrap()
-            .insert(hub.local, hub.clone());
-        network.hubs.write().unwrap().push(hub.local);
+        network.nodes.write().insert(hub.local, hub.clone());
+        network.hubs.write().push(hub.local);
     }
     let one = keys(5, rng);
     let many = keys(20, rng);
@@ -296,7 +293,6 @@ async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_a
         network
             .nodes
             .write()
-            .unwrap()
             .retain(|peer, _| peers[..6].contains(peer));
         let mut region = provider.region(&key).await;
         provider.widen(&mut region).await;
@@ -326,13 +322,13 @@ async fn every_provided_key_is_found_among_ten_thousand_nodes() {
 #[tokio::test(start_paused = true)]
 async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when_it_is_back() {
     let network = Network::settled(5, &mut StdRng::seed_from_u64(3));
-    *network.dial_timeout.write().unwrap() = Duration::from_secs(10);
+    *network.dial_timeout.write() = Duration::from_secs(10);
     let peers = network.peers();
     let node = network.node(&peers[0]).unwrap();
     let gone = peers[1];
-    let vanished = network.nodes.write().unwrap().remove(&gone).unwrap();
+    let vanished = network.nodes.write().remove(&gone).unwrap();
     // Its connections do not end with it.
-    network.connected.write().unwrap().push(gone);
+    network.connected.write().push(gone);
     let mut delayed = 0;
     for n in 0..600 {
         let start = time::timer_now();
@@ -341,7 +337,7 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
         tokio::time::advance(Duration::from_secs(1)).await;
     }
     assert!(delayed < 20, "{delayed} of 600 lookups have waited for it");
-    network.nodes.write().unwrap().insert(gone, vanished);
+    network.nodes.write().insert(gone, vanished);
     tokio::time::advance(Duration::from_secs(60)).await;
     assert!(node.closest(b"key").await.contains(&gone));
 }
@@ -350,9 +346,9 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
 async fn all_servers_are_asked_at_once_after_an_outage_of_the_own_link() {
     let network = Network::settled(5, &mut StdRng::seed_from_u64(4));
     let node = network.node(&network.peers()[0]).unwrap();
-    let all = std::mem::take(&mut *network.nodes.write().unwrap());
+    let all = std::mem::take(&mut *network.nodes.write());
     assert_eq!(node.closest(b"key").await, []);
-    *network.nodes.write().unwrap() = all;
+    *network.nodes.write() = all;
     assert_eq!(node.closest(b"key").await.len(), 4);
 }
 

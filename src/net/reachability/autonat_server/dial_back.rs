@@ -5,7 +5,7 @@ use std::{
     future::poll_fn,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,6 +19,7 @@ use libp2p::{
     },
     multiaddr::Protocol::{Ip4, Ip6, QuicV1, Tcp, Udp, Ws},
 };
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{
@@ -107,11 +108,7 @@ impl Prober for DialBack {
             role: Endpoint::Dialer,
             port_use: PortUse::New,
         };
-        let dial = self
-            .transport
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .dial(address, options);
+        let dial = self.transport.lock().dial(address, options);
         Box::pin(async move {
             let Ok(dial) = dial else {
                 return Outcome::Unreachable;

@@ -1,11 +1,9 @@
 //! Part of a fuzz target: requests to a server that only records its dials.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    sync::{Mutex, PoisonError},
-};
+use std::net::{IpAddr, Ipv4Addr};
 
 use futures::{executor::block_on, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
 use super::{
@@ -35,10 +33,7 @@ impl Prober for Recorder {
         } else {
             Outcome::Unreachable
         };
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(address);
+        self.0.lock().push(address);
         Box::pin(std::future::ready(outcome))
     }
 }
@@ -57,13 +52,7 @@ fn run(version: u8, input: &[u8]) -> (Vec<u8>, Vec<Multiaddr>) {
     } else {
         block_on(answer_v2(io, client, &prober))
     };
-    (
-        output,
-        prober
-            .0
-            .into_inner()
-            .unwrap_or_else(PoisonError::into_inner),
-    )
+    (output, prober.0.into_inner())
 }
 
 /// Without dial data no other host than the client is dialled.

@@ -12,11 +12,12 @@ use std::{
     io,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 
 pub(super) use self::tree::Tree;
@@ -83,7 +84,7 @@ impl Cache {
     }
 
     fn slots(&self) -> MutexGuard<'_, HashMap<(Cid, Usage), Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// The tree of `cid`. If the caller that unpacks it fails or is cancelled, the next one takes over.

@@ -6,8 +6,9 @@ use std::{
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
-    sync::{Mutex, PoisonError},
 };
+
+use parking_lot::Mutex;
 
 use super::{sandbox::Sandbox, version::Stamp};
 use crate::cluster::model::bundle::Python;
@@ -90,10 +91,7 @@ pub(super) struct Finder {
 impl Finder {
     /// The result of the last [`Finder::refresh`].
     pub fn last(&self) -> Option<Interpreter> {
-        self.found
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.found.lock().clone()
     }
 
     /// Looks into the folders of `search`, and starts a Python only if they have changed. It blocks.
@@ -119,16 +117,13 @@ impl Finder {
             .filter_map(|file| file.metadata().ok().map(|is| (file, Stamp::of(&is))))
             .collect();
 
-        let mut candidates = self
-            .candidates
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut candidates = self.candidates.lock();
         if *candidates != current || self.last().is_none() {
             let mut working = current
                 .iter()
                 .filter_map(|(file, _)| Interpreter::describe(file));
             let found = working.find(|interpreter| is_readable(&interpreter.binary));
-            *self.found.lock().unwrap_or_else(PoisonError::into_inner) = found;
+            *self.found.lock() = found;
             *candidates = current;
         }
     }
