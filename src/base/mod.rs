@@ -21,6 +21,7 @@ pub(crate) mod latencies;
 pub mod pace;
 pub(crate) mod platform;
 pub mod random;
+pub(crate) mod retry;
 pub mod role;
 pub mod tasks;
 pub mod time;
